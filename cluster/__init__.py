@@ -15,7 +15,7 @@ The folders, in the order in which a request passes them. A module imports only 
     node/             one running node: connects sockets, disks and clocks with the pump
     transport/        connections between nodes
     security/         secrets, certificates and tokens of a secure cluster
-    pump/             the turns of a node: client streams and watches, heartbeats, snapshots, moves, splits of all its shards
+    core/             the turns of a node: client streams and watches, heartbeats, snapshots, moves, splits of all its shards
     router.py         finds the shard of a document and the node that leads it
     shard/            one replica of a shard: proposals, applied commands, reads
     session/          the client protocol: sequences, resending, flow control, for both sides

@@ -47,7 +47,7 @@ from cluster.ids import Position, Principal
 from cluster.replay.verify import instance_in
 from cluster.session.failures import error_of
 from cluster.session.operations import Kind
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.simulate import Screen, Visitor, simulate
 from cluster.simulate.document import LIVING
 
@@ -209,7 +209,7 @@ class _Run:
             for view in seat.take_views():
                 self._examine(check, self._test, self._declaration.shown, seat.actor, view)
 
-    def _before(self, command: Command) -> None:
+    def _before(self, command: LogCommand) -> None:
         """A command runs next, or runs again after a restart."""
         self._check_state()
         live = self.simulation.node.document(self.simulation.document)

@@ -36,10 +36,10 @@ from cluster.ids import DocumentId, Principal
 from cluster.workers import functions
 from cluster.workers.attempts import Question, attempt, chosen
 from cluster.workers.calls import call
-from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function
-from cluster.workers.in_memory import AnsweringDesk
+from cluster.workers.in_memory import AnsweringBackend
 from cluster.workers.ledger import Ledger
+from cluster.workers.task_backend import Step
 
 _MS: Final = timedelta(milliseconds=1)
 ANSWERS_MS: Final = (1.0, 800.0)
@@ -173,8 +173,8 @@ class _Work:
     first: datetime
 
 
-class _Served(AnsweringDesk):
-    """The functions of one principal. See `cluster.workers.desk.Desk`."""
+class _Served(AnsweringBackend):
+    """The functions of one principal. See `cluster.workers.task_backend.TaskBackend`."""
 
     def __init__(self, workers: Workers, principal: str, functions: list[Function[..., Any]]) -> None:
         self.principal = principal
@@ -202,15 +202,15 @@ class _Served(AnsweringDesk):
     # -- what an attempt needs ---------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
-        """See Desk."""
+        """See TaskBackend."""
         return self._workers.now
 
     def draw(self) -> float:
-        """See Desk."""
+        """See TaskBackend."""
         return self._source.random()
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
-        """See Desk."""
+        """See TaskBackend."""
         source = self._work[ask.id].source
         killed, late = source.random() < KILLED, source.random() < LATE
         if killed:
@@ -240,12 +240,12 @@ class _Served(AnsweringDesk):
         return await told
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         work = self._work[ask.id]
         self._workers.after(after / _MS, self.begin, work.ask, work.source, ask.attempt + 1)
 
     def later(self, after: timedelta, step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
 
         async def taken() -> None:
             await step()
@@ -253,11 +253,11 @@ class _Served(AnsweringDesk):
         self._workers.after(after / _MS, lambda: self.loop.begin(taken()))
 
     def when_done(self, thread: Future[Any], step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         raise AssertionError("a run has no threads: see _in_one_thread")
 
     def told(self, text: str) -> None:
-        """See Desk. The log has no room for a traceback."""
+        """See TaskBackend. The log has no room for a traceback."""
         self._workers.note(self.principal, in_one_line(text))
 
 

@@ -18,11 +18,11 @@ import msgspec
 import zstandard
 
 from cluster import errors
+from cluster.core.frames import pack_bulk, pack_raft
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
-from cluster.pump.frames import pack_bulk, pack_raft
 from cluster.raft.messages import AppendEntries, Run
-from cluster.shard.messages.turn import RaftItem, SnapshotChunk
-from cluster.shard.model.entries import SEMANTICS, Command, CommandKind, Entry, encode_entry
+from cluster.shard.messages.ready import RaftItem, SnapshotChunk
+from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 
 SIZES = (1, 4, 16, 64, 512)
 """KiB of a frame."""
@@ -42,7 +42,7 @@ def append(source: random.Random, size: int) -> bytes:
     for number in range(max(1, size // 190)):
         payload = msgspec.json.encode({"text": text(source, 80)})
         named = (f"room-{number % 16}", "say", payload, f"user{number}@acme", source.randbytes(16), 1, 0)
-        commands.append(Command(CommandKind.SEND, "chat", *named, bytes(32)))
+        commands.append(LogCommand(CommandKind.SEND, "chat", *named, bytes(32)))
     payload = encode_entry(Entry(SEMANTICS, 1_700_000_000_000, source.randbytes(32), commands))
     runs = [Run(LogIndex(8), Term(3), [payload])]
     message = AppendEntries(Term(3), LogIndex(7), Term(3), LogIndex(7), runs)

@@ -28,7 +28,7 @@ from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Settings
 from cluster.ids import DocumentId, NodeId, Principal
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
 
@@ -127,7 +127,7 @@ class Bench:
         began = time.perf_counter_ns()
         for number in range(viewers):
             who = Principal(f"{CLASSES[number % 3]}{number // 3}", "bench")
-            self.fanout.open(self.live, STREAM, number + 1, who, None, CREDIT_BYTES, Turn())
+            self.fanout.open(self.live, STREAM, number + 1, who, None, CREDIT_BYTES, ReadyBuilder())
         self.fanout.end_batch()
         self.open_us = (time.perf_counter_ns() - began) / 1000 / viewers
         self.viewers = viewers
@@ -149,7 +149,7 @@ class Bench:
     def change(self, number: int) -> None:
         """Run one command, and make the deltas for all viewers."""
         self._command("change", {"n": number + 1, "size": self.size})
-        turn = Turn()
+        turn = ReadyBuilder()
         began = time.perf_counter_ns()
         self.fanout.changed(self.live)
         self.fanout.flush(turn)

@@ -20,7 +20,7 @@ from cluster.documents.runtime import Total
 from cluster.errors import CodeMissing, StorageError
 from cluster.ids import DocumentId, ShardId
 from cluster.session.operations import Counted, Kind
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class Aggregates(WorkloadChecker):
         self._compared: dict[ShardId, tuple[Any, ...]] = {}
         """For each shard: what was compared last."""
 
-    def entry_committed(self, commands: list[Command]) -> None:
+    def entry_committed(self, commands: list[LogCommand]) -> None:
         for command in commands if self._counted else ():
             if command.space == SPACE:
                 self.names[(SPACE, command.key)] = None
@@ -54,7 +54,7 @@ class Aggregates(WorkloadChecker):
 
     def applied(self, node: SimulatedNode) -> None:
         """A node has applied entries, and perhaps answered questions."""
-        for replica in node.pump.replicas.values() if self._counted else ():
+        for replica in node.core.replicas.values() if self._counted else ():
             if replica.cache.totals is not None and replica.serves:
                 self._check(replica)
 

@@ -82,8 +82,8 @@ class Alarms(WorkloadChecker):
         """Documents with something due, now or later, by their leader's time: (due, now)."""
         found: dict[Name, tuple[int, int]] = {}
         for node in self.world.running():
-            for shard, replica in node.pump.replicas.items():
-                now_ms = replica.time_at(node.clock_ms, node.pump.clocks.stamp(replica, node.wall_ms))
+            for shard, replica in node.core.replicas.items():
+                now_ms = replica.time_at(node.clock_ms, node.core.clocks.stamp(replica, node.wall_ms))
                 for name in self.world.documents_of(shard) if replica.serves else ():
                     due = waiting(replica, name).due_ms if name[0] == SPACE else None
                     if due is not None:

@@ -15,13 +15,13 @@ from chaos.checkers.violation import Violation
 from cluster.archive.bases import decode_records
 from cluster.archive.logs import LogPart, decode_log
 from cluster.archive.names import BASES, CODE, LOGS, PACKS, parse_base_name, parse_log_name
+from cluster.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.ids import NodeId, ReplicaId, ShardId
-from cluster.pump.archiving.logs import CODE_PATIENCE_MS
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.archived import LogHold
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import SYSTEM_CODE
 
@@ -61,7 +61,7 @@ class Archive(Checker):
 
     # -- what the store gets -----------------------------------------------------------------------------------------
 
-    def entry_committed(self, commands: list[Command]) -> None:
+    def entry_committed(self, commands: list[LogCommand]) -> None:
         for code in self._lacking_code(commands):
             if code not in self._needed_ms:
                 self._needed_ms[code] = {name: node.clock_ms for name, node in self.world.nodes.items()}
@@ -109,7 +109,7 @@ class Archive(Checker):
             self.gaps.setdefault(part.shard, set()).update(skipped)
         there.update(range(part.first, part.last + 1))
 
-    def _lacking_code(self, commands: list[Command]) -> list[bytes]:
+    def _lacking_code(self, commands: list[LogCommand]) -> list[bytes]:
         return [each.code_hash for each in commands if each.kind in NEED_CODE and each.code_hash not in self._codes]
 
     def _check_patience(self, name: str, code: bytes) -> None:
@@ -125,7 +125,7 @@ class Archive(Checker):
     # -- what nodes keep ---------------------------------------------------------------------------------------------
 
     def applied(self, node: SimulatedNode) -> None:
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             place = (node.name, shard, replica.replica)
             released = replica.archive is not None and replica.archive.released
             start, before = (replica.raft.snapshot.index, replica.cache.generation), self._starts.get(place)
@@ -151,7 +151,7 @@ class Archive(Checker):
 
     def behind(self) -> list[str]:
         """What is still to be shipped: entries, and a base of each shard that has none behind a gap."""
-        led = [replica for node in self.world.running() for replica in node.pump.replicas.values() if replica.serves]
+        led = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
         return [f"the archive lacks {lacks} of shard {each.id}" for each in led if (lacks := _lacking(each))]
 
     def finished(self) -> None:
@@ -161,7 +161,7 @@ class Archive(Checker):
             if lacking:
                 raise Violation("archive", f"{_span(lacking)} of shard {shard} never came into the archive")
         for node in self.world.running():
-            for replica in node.pump.replicas.values():
+            for replica in node.core.replicas.values():
                 if replica.serves and replica.archive is not None:
                     self._check_hold(node, replica.id, replica.archive)
 

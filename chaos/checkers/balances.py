@@ -22,7 +22,7 @@ from cluster.documents.runtime import ALARM_CHANNEL, CONSTRUCT_CHANNEL, Invocati
 from cluster.errors import BalanceExhausted
 from cluster.ids import DocumentId, LogIndex, Principal, ShardId
 from cluster.session.operations import Reply
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import MESSAGE_STEPS
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Balances(WorkloadChecker):
         self._refused_ms: dict[Numbered, float] = {}
         """When the last attempt of each command was sent that was refused."""
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """A replica runs a command next. Whoever proposed it charges for it."""
         if command.space != SPACE:
             return
@@ -74,7 +74,7 @@ class Balances(WorkloadChecker):
             term, _ = self.world.consensus.committed[ShardId(shard)][index]
             self._logged_ms[name] = self.world.consensus.written_ms.get((shard, index, term), self.world.now_ms)
             self._check_refusal(name)
-        if node.pump.replicas[ShardId(shard)].intake._proposals.at(LogIndex(index)) is not None:
+        if node.core.replicas[ShardId(shard)].request_tracker._proposals.at(LogIndex(index)) is not None:
             process = (node.name, node.lives)
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
 
@@ -92,7 +92,7 @@ class Balances(WorkloadChecker):
 
     def applied(self, node: SimulatedNode) -> None:
         """A node has applied committed entries."""
-        process, usage = (node.name, node.lives), node.pump.directory.usage
+        process, usage = (node.name, node.lives), node.core.directory.usage
         if process not in self._costs:
             return
         use, lease = usage.spaces.get(SPACE), usage.leases.get(SPACE)

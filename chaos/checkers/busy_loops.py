@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import NodeId
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -28,7 +28,7 @@ class BusyLoops(Checker):
         self.needed = world.scenario.crowd is None  # thousands of viewers may get a turn each
         self._turns: dict[NodeId, int] = {}
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         self._turns[node.name] = 0
 
     def turned(self, node: SimulatedNode) -> None:
@@ -39,7 +39,7 @@ class BusyLoops(Checker):
 
 def _causes(node: SimulatedNode) -> list[str]:
     """Who asks for the next turn."""
-    pump = node.pump
-    parts = [type(part).__name__ for part in pump._parts if part.busy or part.deadline_ms <= node.clock_ms]
-    shards = [f"shard {shard}" for shard in pump._schedule.ready | pump._schedule.to_apply]
+    core = node.core
+    parts = [type(part).__name__ for part in core._parts if part.busy or part.deadline_ms <= node.clock_ms]
+    shards = [f"shard {shard}" for shard in core._schedule.ready | core._schedule.to_apply]
     return [*parts, *shards] or ["a timer"]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import ShardId
-from cluster.shard.model.entries import Command, decode_entry
+from cluster.shard.model.entries import LogCommand, decode_entry
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -28,7 +28,7 @@ class Commands(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.ran_at: dict[tuple[str, str, bytes, int], Where] = {}
-        self._at: dict[Where, Command] = {}
+        self._at: dict[Where, LogCommand] = {}
         self._last: dict[tuple[str, str, bytes], tuple[Where, int]] = {}
         """For each session at a document: its last command, as (where, sequence)."""
         self._thawed: dict[tuple[str, str], Where] = {}
@@ -37,7 +37,7 @@ class Commands(Checker):
         """For each document: the sessions and keys of all commands."""
         self._crowded: set[tuple[str, str]] = set()
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         where = (shard, index, offset)
         if index not in self.world.consensus.committed.get(ShardId(shard), ()):
             raise Violation("state machine safety", f"{node.name} runs entry {index} of shard {shard}, which is not committed")
@@ -81,7 +81,7 @@ class Commands(Checker):
         settings = self.world.settings
         return settings.sessions_max if decode_entry(payload).semantics >= 3 else settings.keys_max
 
-    def _in_order(self, command: Command, where: Where) -> None:
+    def _in_order(self, command: LogCommand, where: Where) -> None:
         """Check that a command that runs for the first time is the next one of its session at this document."""
         session = (command.space, command.key, command.session)
         last_where, last = self._last.get(session, ((0, 0, 0), 0))

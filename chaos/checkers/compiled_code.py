@@ -16,7 +16,7 @@ from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.raft.quorum import majority
 from cluster.shard.model.compilations import Compilations
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -33,14 +33,14 @@ class CompiledCode(WorkloadChecker):
         """All that have ever run."""
 
     def booted(self, node: SimulatedNode) -> None:
-        self._processes.append((node.name, node.pump.directory.compilations))
+        self._processes.append((node.name, node.core.directory.compilations))
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == old_code.SPACE:
             return  # nodes also forget what has left its timeline, which may be before a slow replica runs the upgrade
         if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):
             have = {name for name, compilations in self._processes if command.code_hash in compilations.own}
-            voters = node.pump.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters
+            voters = node.core.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters
             if voters and len(have) < majority(len(voters)):  # a newcomer does not know the voters of early entries
                 name = f"{command.space}/{command.key}"
                 raise Violation("compiled_code", f"{name} got its code when only {len(have)} nodes had compiled it")

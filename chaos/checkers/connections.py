@@ -53,7 +53,7 @@ class Connections(WorkloadChecker):
             if name[0] == SPACE:
                 self._told_in_turn(name, view)
         for node in self.world.running():
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 for name in self.world.documents_of(shard) if replica.serves else ():
                     live = replica.cache.peek(*name) if name[0] == SPACE else None
                     if live is None or live.instance is None:

@@ -27,8 +27,8 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.configuration import TAG, voters_of
 from cluster.raft.effects import LEADER, Role
 from cluster.raft.messages import AppendEntriesReply, Configuration, HardState, RequestVote, RequestVoteReply, SnapshotMeta
-from cluster.shard.messages.turn import RaftItem
-from cluster.shard.model.entries import SPLIT_MARK, Command, SplitEntry, decode_entry, decode_split
+from cluster.shard.messages.ready import RaftItem
+from cluster.shard.model.entries import SPLIT_MARK, LogCommand, SplitEntry, decode_entry, decode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import voters_alone
 from cluster.shardmap.map import bootstrap
@@ -58,7 +58,7 @@ class Consensus(Checker):
         limits = world.scenario.limits
         self.committed: dict[ShardId, dict[int, tuple[Term, bytes]]] = {}
         self._committed_in: dict[tuple[ShardId, int], Term] = {}
-        self.commands: dict[tuple[ShardId, int], list[Command]] = {}
+        self.commands: dict[tuple[ShardId, int], list[LogCommand]] = {}
         self.configurations = Configurations(bootstrap(world.first_names, limits.shards, limits.replication_factor))
         self._time_ms: dict[ShardId, int] = {}
         self._leaders: dict[tuple[ShardId, Term], ReplicaId] = {}
@@ -130,7 +130,7 @@ class Consensus(Checker):
     def _acknowledged(self, node: SimulatedNode, receiver: NodeId, shard: ShardId, reply: AppendEntriesReply) -> None:
         if node.wiped:
             return
-        index, disk, replica = reply.index, node.disk, node.pump.replicas.get(shard)
+        index, disk, replica = reply.index, node.disk, node.core.replicas.get(shard)
         if replica is None:
             return  # it was removed in this turn, so its acknowledgement does not count
         held = disk.durable(Family.LOG, keys.log_entry(shard, index)) is not None or index <= self._durable_snapshot(
@@ -144,7 +144,7 @@ class Consensus(Checker):
         self._acked[(shard, replica.replica)] = max(self._acked.get((shard, replica.replica), told), told)
         self._acked_by[(shard, node.name)] = max(self._acked_by.get((shard, node.name), told), told)
         leader = self.world.nodes[receiver]
-        leading = leader.pump.replicas.get(shard) if leader.up else None
+        leading = leader.core.replicas.get(shard) if leader.up else None
         led = leading.raft if leading is not None else None
         if led is None or led.role is not Role.LEADER or led.term != reply.term or replica.raft.term != reply.term:
             return
@@ -162,7 +162,7 @@ class Consensus(Checker):
     # -- the state of a node -----------------------------------------------------------------------------------------
 
     def booted(self, node: SimulatedNode) -> None:
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             self._seen.pop((shard, replica.replica), None)
             raft = replica.raft
             told = self._votes.get((shard, raft.replica, raft.term))
@@ -175,7 +175,7 @@ class Consensus(Checker):
     def stepped(self, node: SimulatedNode) -> None:
         if node.wiped:
             return
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             state = replica.raft._state
             leads = state.role is LEADER
             now = (leads, state.term, state.commit_index, state.log.last_index)
@@ -282,7 +282,7 @@ class Consensus(Checker):
         self._time_ms.setdefault(child, self._time_ms.get(shard, 0))
         self.world.splits.committed(shard, index, entry)
 
-    def _open(self, shard: ShardId, index: int, payload: bytes) -> list[Command]:
+    def _open(self, shard: ShardId, index: int, payload: bytes) -> list[LogCommand]:
         """The commands of an entry. Checks that its time is not before that of earlier entries."""
         entry = decode_entry(payload)
         before_ms = self._time_ms.get(shard, 0)

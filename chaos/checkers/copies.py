@@ -15,8 +15,8 @@ class Copies(Checker):
         running = list(self.world.running())
         alive = [node.name for node in running]
         shards = [each.shard for each in self.world.splits.shard_map.shards]
-        there = min(sum(shard in node.pump.replicas for node in running) for shard in shards)
+        there = min(sum(shard in node.core.replicas for node in running) for shard in shards)
         for node in running:
-            told = Tolerance(voters_by_shard(node.pump), alive).copies
+            told = Tolerance(voters_by_shard(node.core), alive).copies
             if told > there:
                 raise Violation("copies", f"{node.name} tells of {told} copies of everything, and there are {there}")

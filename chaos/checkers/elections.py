@@ -18,7 +18,7 @@ class Elections(Checker):
     """See the module."""
 
     def turned(self, node: SimulatedNode) -> None:
-        schedule = node.pump._schedule
+        schedule = node.core._schedule
         for shard in schedule.standing:
-            if shard not in schedule.ready and node.pump.replicas[shard].raft.asleep:
+            if shard not in schedule.ready and node.core.replicas[shard].raft.asleep:
                 raise Violation("elections", f"shard {shard} sleeps on {node.name}, and holds room for an election")

@@ -14,7 +14,7 @@ from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.errors import CodeMissing, StorageDamaged
 from cluster.ids import DocumentId
-from cluster.shard.model.document import Record
+from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.replica import ShardReplica
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -41,13 +41,13 @@ class Erasures(Checker):
         return [
             f"the log of {node.name} still has what {key} was told"
             for node in self.world.running()
-            for shard, replica in node.pump.replicas.items()
+            for shard, replica in node.core.replicas.items()
             for value in (() if _is_kept(replica) else _values(node, Family.LOG, keys.log_entry(shard, 0)[:4]))
             for key, secret in self.secrets.items()
             if secret in value
         ]
 
-    def restored(self, records: Mapping[Name, Record], engine: MemoryEngine) -> None:
+    def restored(self, records: Mapping[Name, DocumentCheckpoint], engine: MemoryEngine) -> None:
         """A new cluster has begun with the archive as it was at some moment."""
         for key, secret in self.secrets.items():
             told = (secret, int(secret).to_bytes(8, "big"))
@@ -61,7 +61,7 @@ class Erasures(Checker):
         """The run is over and the cluster has converged."""
         for node in self.world.running():
             for key, secret in self.secrets.items():
-                replica = node.pump.replicas.get(node.pump.router.shard_of(SPACE, key))
+                replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
                 for what, value in _stored(node, replica, DocumentId(SPACE, key)) if replica is not None else ():
                     if secret in value:
                         raise Violation("erasures", f"{node.name} still has what {key} was told in {what}: {value!r}")

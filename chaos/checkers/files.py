@@ -17,7 +17,7 @@ from cluster.documents.state.blob import uploads_in
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 from cluster.storage.files import RECEIPT_BYTES, part_count
@@ -25,7 +25,7 @@ from cluster.storage.files import RECEIPT_BYTES, part_count
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
-    from cluster.pump.pump import Pump
+    from cluster.core.node_core import NodeCore
     from cluster.shard.replica import ShardReplica
 
 SPACE = "album"
@@ -40,12 +40,12 @@ class Files(Checker):
         self.needed = world.scenario.uploads
         self._seen: set[tuple[int, int, int]] = set()
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """The first replica that runs a command does so right after it was committed."""
         if command.space != SPACE or command.kind != CommandKind.SEND or (shard, index, offset) in self._seen:
             return
         self._seen.add((shard, index, offset))
-        configuration = node.pump.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index))
+        configuration = node.core.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index))
         places = dict(configuration.places)
         for hash, _, _ in uploads_in(command.payload):
             lacking = [places[voter] for voter in configuration.voters if not self._has(places[voter], hash)]
@@ -64,9 +64,9 @@ class Files(Checker):
                 self._check_erased(self.world.nodes[node], key[len(_WHOLE) :].hex())
 
     def _check_erased(self, node: SimulatedNode, hash: str) -> None:
-        if hash in node.pump.directory.files.lacking or (Family.BUNDLES, keys.file_whole(hash)) in node.disk.rotten:
+        if hash in node.core.directory.files.lacking or (Family.BUNDLES, keys.file_whole(hash)) in node.disk.rotten:
             return  # its bytes or its note were damaged, and it comes again
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             if replica.stored.damaged:
                 continue
             prefix = keys.records_prefix(shard, replica.cache.generation)
@@ -80,15 +80,15 @@ class Files(Checker):
         """Nodes that still fetch a file that a document of theirs names, have one that none names, or still promise one."""
         found = self._promises()
         for node in self.world.running():
-            files, named = node.pump.directory.files, set()
-            for replica in node.pump.replicas.values():
+            files, named = node.core.directory.files, set()
+            for replica in node.core.replicas.values():
                 for live in replica.cache.living():
                     blobs = None if live.instance is None else live.instance.blobs
                     named |= set(() if blobs is None else blobs.files)
                 named |= _named(replica)
             here = {key[len(_WHOLE) :].hex() for key in node.disk.keys(Family.BUNDLES) if key.startswith(_WHOLE)}
             found += [f"{node.name} lacks file {hash[:8]}" for hash in sorted(named - here)]
-            if node.pump.archiver is not None and node.pump.archiver.files.behind:
+            if node.core.archiver is not None and node.core.archiver.files.behind:
                 found.append(f"{node.name} still ships files")
             found += [f"{node.name} still has file {hash[:8]}" for hash in sorted(here - named - files.held.keys())]
             found += [f"{node.name} still has parts of no file, under receipt {each.hex()}" for each in _orphans(node, here)]
@@ -97,12 +97,12 @@ class Files(Checker):
     def _promises(self) -> list[str]:
         """The promises that have to end. One that was given while clocks were far ahead lasts until they get there."""
         nodes = self.world.running()
-        wall_ms = min((node.pump.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
+        wall_ms = min((node.core.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
         return [
             f"{node.name} still promises file {hold.hash[:8]}"
             for node in nodes
-            for hold in node.pump.directory.files.holds.values()
-            if hold.until_ms <= wall_ms + 2 * node.pump.directory.files.hold_ms
+            for hold in node.core.directory.files.holds.values()
+            if hold.until_ms <= wall_ms + 2 * node.core.directory.files.hold_ms
         ]
 
     def finished(self) -> None:
@@ -110,7 +110,7 @@ class Files(Checker):
         if self.world.scenario.archive is None:
             return
         for node in self.world.running():
-            for replica in node.pump.replicas.values():
+            for replica in node.core.replicas.values():
                 for hash in _named(replica) if replica.serves else ():
                     if not self._is_archived(hash):
                         raise Violation("files", f"the archive lacks file {hash[:8]} of shard {replica.id}")
@@ -125,12 +125,12 @@ class Files(Checker):
             parts[file.number] = decode_piece(name, store.read(name), "", hash, file.number).parts
         return _hash([part for _, piece in sorted(parts.items()) for part in piece]) == hash
 
-    def restored(self, pump: Pump, *, all_there: bool) -> None:
+    def restored(self, core: NodeCore, *, all_there: bool) -> None:
         """A new cluster has fetched from the archive what its documents name. all_there: whether that is everything. Of an
         earlier moment the archive may lack a file that lost its last name before it could be shipped.
         """
-        store = pump.directory.files.store
-        for replica in pump.replicas.values():
+        store = core.directory.files.store
+        for replica in core.replicas.values():
             for hash in _named(replica):
                 file = store.find(hash)
                 if file is None and (all_there or self._is_archived(hash)):
@@ -146,7 +146,7 @@ def _hash(parts: list[bytes]) -> str:
 def _orphans(node: SimulatedNode, hashes: set[str]) -> list[bytes]:
     """The receipts with parts that are neither on their way, nor of one of these files."""
     try:
-        owned = {file.receipt for file in map(node.pump.directory.files.store.find, hashes) if file}
+        owned = {file.receipt for file in map(node.core.directory.files.store.find, hashes) if file}
     except StorageDamaged:
         return []  # the node has not read that note yet
     parts = [key.removeprefix(keys.FILE_PARTS) for key in node.disk.keys(Family.BUNDLES) if key.startswith(keys.FILE_PARTS)]

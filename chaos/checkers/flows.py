@@ -108,7 +108,7 @@ class Flows(WorkloadChecker):
         leaders = [
             (shard, replica)
             for node in (self.world.running() if self._began else ())
-            for shard, replica in node.pump.replicas.items()
+            for shard, replica in node.core.replicas.items()
             if replica.serves
         ]
         return [(replica, name) for shard, replica in leaders for name in self.world.documents_of(shard) if name[0] == SPACE]

@@ -61,7 +61,7 @@ class Kept(Checker):
 
     def applied(self, node: SimulatedNode) -> None:
         """Nothing of what a split leaves behind is deleted yet when it is first seen here."""
-        for each in node.pump.replicas.values() if self._splits_whole else ():
+        for each in node.core.replicas.values() if self._splits_whole else ():
             if each.stored.leaving and (at := (node.name, each.id, each.replica, each.shard.end)) not in self._passed:
                 own = [key for key in node.disk.keys(Family.HISTORY) if key.startswith(keys.history_shard(each.id))]
                 self._passed[at] = set(_decoded(node.disk.durable(Family.HISTORY, key) for key in own))
@@ -70,10 +70,10 @@ class Kept(Checker):
         world = self.world
         if node.name in world.story.leaving and world.now_ms > world.safety_ms(self._calm_ms):
             self._deleted.add(node.name)
-        for replica in node.pump.replicas.values() if self._whole else ():
+        for replica in node.core.replicas.values() if self._whole else ():
             stored = replica.stored
             if (stored.lacking or stored.leaving) and replica.leads and replica.id != SYSTEM_SHARD:
-                heard = {node.name, *(name for name, peer in node.pump.liveness._peers.items() if peer.acking)}
+                heard = {node.name, *(name for name, peer in node.core.liveness._peers.items() if peer.acking)}
                 places = replica.raft.configuration.places
                 self._unheard |= {(name, replica.id, member) for member, name in places if name not in heard}
                 if stored.asked_in_vain or (self._unheard and world.scenario.splits_ms):
@@ -97,14 +97,14 @@ class Kept(Checker):
             self.world.marks["histories_kept"] += 1
 
     def _held(self) -> set[tuple[NodeId, ShardId, ReplicaId]]:
-        return {(node.name, each.id, each.replica) for node in self.world.running() for each in node.pump.replicas.values()}
+        return {(node.name, each.id, each.replica) for node in self.world.running() for each in node.core.replicas.values()}
 
     def _disks(self) -> list[Disk]:
         return [node.disk for node in self.world.nodes.values() if node.name not in self._deleted]
 
     def _documents(self) -> Iterator[tuple[Name, bytes, bytes]]:
         """Each document at its leader, with its chain, and its code if it is alive."""
-        leaders = [replica for node in self.world.running() for replica in node.pump.replicas.values() if replica.serves]
+        leaders = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
         for replica in leaders:
             for name in self.world.documents_of(replica.id) if replica.id != SYSTEM_SHARD else ():
                 live = replica.cache.peek(*name)

@@ -30,7 +30,7 @@ class Kiosks(WorkloadChecker):
         return [
             f"{'/'.join(name)} has open questions"
             for node in self.world.running()
-            for shard, replica in node.pump.replicas.items()
+            for shard, replica in node.core.replicas.items()
             for name in (self.world.documents_of(shard) if replica.serves else ())
             if name[0] == SPACE and waiting(replica, name).due_ms is not None
         ]

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from chaos.sim.faults import ClocksAhead, WrongClock
+from cluster.core.clocks import ROUND_TRIP_MS_MAX
 from cluster.ids import ShardId
-from cluster.pump.clocks import ROUND_TRIP_MS_MAX
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -44,6 +44,6 @@ class KnownClocks(WorkloadChecker):
         return [
             f"{node.name} takes the clock of {peer} to be {ahead_ms:.0f} ms ahead of its own"
             for node in running.values()
-            for peer, ahead_ms in node.pump.clocks.peers_ahead_ms().items()
+            for peer, ahead_ms in node.core.clocks.peers_ahead_ms().items()
             if peer in running and abs(ahead_ms - (running[peer].wall_ms - node.wall_ms)) > ERROR_MS_MAX
         ]

@@ -21,7 +21,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, Principal
 from cluster.session.operations import Kind
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.proposals.links import pause_after
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class Links(WorkloadChecker):
         """Commands to the ring that are no updates, and how often leaders have loaded its documents."""
         self._latest: dict[Name, _Latest] = {}
 
-    def entry_committed(self, commands: list[Command]) -> None:
+    def entry_committed(self, commands: list[LogCommand]) -> None:
         for command in commands if self._linked else ():
             name = (command.space, command.key)
             if command.space in (SPACE, ECHO):
@@ -88,7 +88,7 @@ class Links(WorkloadChecker):
 
     def applied(self, node: SimulatedNode) -> None:
         """A node has applied entries. The values that it sends to others are computed from this state."""
-        for replica in node.pump.replicas.values() if self._linked else ():
+        for replica in node.core.replicas.values() if self._linked else ():
             for name in self._names:
                 live = replica.cache.peek(*name)
                 if live is None or live.instance is None or replica.health.cause:
@@ -144,7 +144,7 @@ class Links(WorkloadChecker):
         if not self._linked:
             return []
         living = self._living()
-        replicas = (replica for node in self.world.running() for replica in node.pump.replicas.values())
+        replicas = (replica for node in self.world.running() for replica in node.core.replicas.values())
         watched = {name for replica in replicas for name in replica.fanout.documents}
         late = []
         for name, live in living.items():
@@ -164,7 +164,7 @@ class Links(WorkloadChecker):
         """The documents that exist, at the leaders of their shards."""
         found = {}
         for node in self.world.running():
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 for name in self.world.documents_of(shard) if replica.serves else ():
                     if name[0] in (SPACE, ECHO):
                         try:

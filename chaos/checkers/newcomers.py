@@ -15,10 +15,10 @@ class Newcomers(Checker):
 
     def finished(self) -> None:
         running = list(self.world.running())
-        times = {node.name: node.pump.cluster_time.read(node.clock_ms) for node in running}
+        times = {node.name: node.core.cluster_time.read(node.clock_ms) for node in running}
         gateway = min(times, key=lambda name: times[name])
         for node in running:
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 for name in self.world.documents_of(shard) if replica.serves else ():
                     live = replica.cache.peek(*name)
                     if live is not None and live.sessions.forgotten_before_ms > times[gateway] + AHEAD_MS_MAX:

@@ -18,7 +18,7 @@ from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import NodeId
 from cluster.session.operations import Consistency, Delta, Kind
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -47,10 +47,10 @@ class NewestCode(WorkloadChecker):
         """For each epoch of a document, the versions of its code, each by the index from which it had it."""
         self._asked: dict[Hashable, _Deployed] = {}
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
             return
-        live = node.pump.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
+        live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
         version, name = self._codes.index(command.code_hash), (command.space, command.key)
         if command.kind == CommandKind.UPGRADE:
             self._since.setdefault((name, live.epoch), {})[live.index + 1] = version
@@ -95,11 +95,11 @@ class NewestCode(WorkloadChecker):
     def _deployed(self, name: Name) -> _Deployed | None:
         """The newest version that any leader would give a document. None if it is the first, which was always there."""
         running = [node for node in self.world.nodes.values() if node.up]
-        replicas = [replica for node in running for replica in node.pump.replicas.values() if replica.cache.owns(*name)]
+        replicas = [replica for node in running for replica in node.core.replicas.values() if replica.cache.owns(*name)]
         version = min(map(self._runnable, replicas), default=0)
         if not version:
             return None
-        return _Deployed(version, tuple((node.name, node.lives, node.pump.directory.compilations.revision) for node in running))
+        return _Deployed(version, tuple((node.name, node.lives, node.core.directory.compilations.revision) for node in running))
 
     def _runnable(self, replica: ShardReplica) -> int:
         """The last of the versions in a row that a replica has compiled, and a majority of its voters as far as it knows."""

@@ -44,7 +44,7 @@ class OldHistory(Checker):
         if self.world.scenario.history_ms == math.inf and not shelves:
             return
         for node in self.world.running():
-            for replica in node.pump.replicas.values():
+            for replica in node.core.replicas.values():
                 cuts = shelves or replica.stored.old_history is not None
                 if cuts and replica.stored.lacking is None and not replica.health.damaged:
                     for name in self.world.documents_of(replica.id):

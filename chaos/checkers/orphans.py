@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 
 if TYPE_CHECKING:
-    from cluster.pump.clients.streams import LocalStream
+    from cluster.core.clients.streams import LocalStream
     from cluster.shard.replica import ShardReplica
 
 
@@ -21,7 +21,7 @@ class Orphans(Checker):
     """See the module."""
 
     def behind(self) -> list[str]:
-        replicas = [replica for node in self.world.running() for replica in node.pump.replicas.values()]
+        replicas = [replica for node in self.world.running() for replica in node.core.replicas.values()]
         return [f"{replica.node} keeps {orphan}" for replica in replicas for orphan in self._orphans(replica)]
 
     def _orphans(self, replica: ShardReplica) -> Iterator[str]:
@@ -29,9 +29,9 @@ class Orphans(Checker):
             stream = self._stream(key)
             if self._hears(replica, key) and (stream is None or watch not in stream.watches):
                 yield f"watch {watch} of stream {key} on {name}, which is over"
-        totals = replica.intake._batcher.cache.totals
+        totals = replica.request_tracker._batcher.cache.totals
         asking = totals.standing if totals is not None else []
-        for key in (*replica.fanout.streams, *replica.intake._reader.waiting_watches.streams, *asking):
+        for key in (*replica.fanout.streams, *replica.request_tracker._reader.waiting_watches.streams, *asking):
             if self._hears(replica, key) and self._stream(key) is None:
                 yield f"stream {key} in shard {replica.id}, which is closed"
 
@@ -43,4 +43,4 @@ class Orphans(Checker):
     def _stream(self, key: StreamKey) -> LocalStream | None:
         """A stream as its gateway has it. None if it is closed."""
         node = self.world.nodes[key[0]]
-        return node.pump.streams._streams.get(key[1]) if node.up else None
+        return node.core.streams._streams.get(key[1]) if node.up else None

@@ -51,7 +51,7 @@ class OwnWrites(Checker):
                 self._check(node, stream, name, event)
 
     def _check(self, node: SimulatedNode, stream: int, name: Name, reply: Reply) -> None:
-        open_here = node.pump.streams._streams.get(stream)
+        open_here = node.core.streams._streams.get(stream)
         for watch in open_here.watches.values() if open_here is not None else ():
             if (
                 (watch.operation.space, watch.operation.key) != name
@@ -65,5 +65,5 @@ class OwnWrites(Checker):
 
     def _leaders(self, shard: ShardId) -> list[NodeId]:
         """The nodes that believe that they lead a shard."""
-        held = [(node.name, node.pump.replicas.get(shard)) for node in self.world.nodes.values() if node.up]
+        held = [(node.name, node.core.replicas.get(shard)) for node in self.world.nodes.values() if node.up]
         return [name for name, replica in held if replica is not None and replica.leads]

@@ -17,7 +17,7 @@ from cluster.archive.bases import Records
 from cluster.errors import CodeMissing, StorageDamaged, StorageError
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.shard.model.document import decode_head, decode_record
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.split_data import GENERATION
 from cluster.shard.replica import ShardReplica
 from cluster.storage import keys
@@ -49,7 +49,7 @@ class Replicas(Checker):
         self._touched: dict[tuple[int, Name], None] = {}
         self._looks = 0
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         self._touched[(shard, (command.space, command.key))] = None
 
     def applied(self, node: SimulatedNode) -> None:
@@ -57,7 +57,7 @@ class Replicas(Checker):
             return
         touched, self._touched = self._touched, {}
         for shard, name in touched:
-            replica = node.pump.replicas.get(shard)  # type: ignore[call-overload]
+            replica = node.core.replicas.get(shard)  # type: ignore[call-overload]
             live = replica.cache.peek(*name) if replica is not None else None
             if live is None:
                 leaving = replica.stored.leaving if replica is not None else None
@@ -76,7 +76,7 @@ class Replicas(Checker):
 
     def turned(self, node: SimulatedNode) -> None:
         for family, key in node.disk.rotten:
-            for replica in node.pump.replicas.values() if family is Family.BUNDLES else ():
+            for replica in node.core.replicas.values() if family is Family.BUNDLES else ():
                 if replica.health.damaged and key.hex() in replica.health.cause:
                     raise Violation("storage", f"{node.name} takes shard {replica.id} for damaged: {replica.health.cause}")
 
@@ -151,7 +151,7 @@ class Replicas(Checker):
     def finished(self) -> None:
         """All replicas on running nodes have the same records, byte for byte."""
         for node in self.world.running():
-            for replica in node.pump.replicas.values():
+            for replica in node.core.replicas.values():
                 for name in self.world.documents_of(replica.id):
                     if not self.world.divergences.undecided(name):
                         self._final(node, replica, name)

@@ -20,12 +20,12 @@ from chaos.checkers.violation import Violation
 from cluster.documents.handlers.outbox import decode_conclusion, decode_delivery
 from cluster.documents.runtime import ItemId
 from cluster.shard.apply.forks import order_of
-from cluster.shard.model.entries import Command, CommandKind, is_document, sender_in
+from cluster.shard.model.entries import CommandKind, LogCommand, is_document, sender_in
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
-    from cluster.shard.model.document import LiveDocument, Record
+    from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 
 SPACE = "purse"
 COINS = 1_000
@@ -51,7 +51,7 @@ class Sends(WorkloadChecker):
         self._first: dict[str, tuple[int, int, int]] = {}
         """Where each purse was first created."""
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if not self._used or command.space != SPACE:
             return
         place = (shard, index, offset)
@@ -89,7 +89,7 @@ class Sends(WorkloadChecker):
         if conclusion.code < 0:
             self._undone.add(item)
 
-    def restored(self, ends: Mapping[int, int], records: Mapping[Name, Record]) -> None:
+    def restored(self, ends: Mapping[int, int], records: Mapping[Name, DocumentCheckpoint]) -> None:
         """A restore claims to be consistent. ends: the last entry of each shard. records: with epochs as before the restore."""
 
         def has(place: tuple[int, int, int] | None) -> bool:
@@ -111,7 +111,7 @@ class Sends(WorkloadChecker):
         leaders = [
             (shard, replica)
             for node in (self.world.running() if self._used else ())
-            for shard, replica in node.pump.replicas.items()
+            for shard, replica in node.core.replicas.items()
             if replica.serves
         ]
         names = [(replica, name) for shard, replica in leaders for name in self.world.documents_of(shard) if name[0] == SPACE]

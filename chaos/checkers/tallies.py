@@ -15,7 +15,7 @@ from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import ADDED_CHANNEL
 from cluster.session.operations import Kind
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -32,7 +32,7 @@ class Tallies(WorkloadChecker):
         super().__init__(world)
         self._told: dict[tuple[Name, Place], bytes] = {}
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.channel == ADDED_CHANNEL:
             self.world.marks["sums_run"] += 1
 

@@ -22,6 +22,6 @@ class Trust(Checker):
         for node in members:
             assert node.membership is not None
             assert node.membership.secrets is not None
-            wanted = node.pump.directory.decisions.access.secrets
+            wanted = node.core.directory.metadata.access.secrets
             if node.membership.secrets.number != wanted.number:
                 raise Violation("trust", f"{node.name} has the secrets {node.membership.secrets.number}, not {wanted.number}")

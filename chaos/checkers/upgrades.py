@@ -18,7 +18,7 @@ from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.errors import StorageDamaged
 from cluster.session.operations import Kind, Reply
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -65,10 +65,10 @@ class Upgrades(WorkloadChecker):
         """Deployments that are not acknowledged yet."""
         return ["a version is not deployed yet"] if self._waiting else []
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.SEND, CommandKind.UPGRADE):
             return
-        live = node.pump.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
+        live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
         here, wanted = self._versions[live.code_hash], self._versions[command.code_hash]
         what = f"{command.space}/{command.key} at {live.epoch}.{live.index + 1} on {node.name}"
         if command.kind == CommandKind.SEND:
@@ -91,7 +91,7 @@ class Upgrades(WorkloadChecker):
     def finished(self) -> None:
         """Every upgrade hook of a document has run once, and never saw fewer entries than the one before it."""
         for node in self.world.running():
-            for replica in node.pump.replicas.values():
+            for replica in node.core.replicas.values():
                 for name in self.world.documents_of(replica.id) if replica.serves else ():
                     if name[0] == SPACE:
                         self._living(replica, name)

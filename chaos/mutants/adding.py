@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import TALLIES
-from cluster.pump.clients.adding import Adding, _Sum
+from cluster.core.clients.tallies import TallyCoalescer, _Sum
 from cluster.session.client_events import Event
 from cluster.session.operations import Operation
 
@@ -13,7 +13,7 @@ MUTANTS, mutant = collector()
 
 @mutant("a node that has lost the answer to a sum sends it in another session", TALLIES)
 def sum_counts_again(patch: Patch) -> None:
-    def step(adding: Adding, event: Event) -> None:
+    def step(adding: TallyCoalescer, event: Event) -> None:
         machine = adding._machine
         for writes in () if machine is None else machine._documents.values():
             if any(pending.ambiguous for pending in writes.sent):
@@ -22,12 +22,12 @@ def sum_counts_again(patch: Patch) -> None:
                 writes.forgotten = True
         original(adding, event)
 
-    original = patch.set(Adding, "_step", step)
+    original = patch.set(TallyCoalescer, "_step", step)
 
 
 @mutant("additions that come while a sum is on its way are acknowledged with it", TALLIES)
 def late_additions_join(patch: Patch) -> None:
-    def merge(adding: Adding, number: int, operation: Operation) -> None:
+    def merge(adding: TallyCoalescer, number: int, operation: Operation) -> None:
         place = (operation.space, operation.key, operation.channel)
         sums = adding._sums.get(place)
         if sums is not None and place not in adding._ready:
@@ -35,7 +35,7 @@ def late_additions_join(patch: Patch) -> None:
         else:
             original(adding, number, operation)
 
-    original = patch.set(Adding, "_merge", merge)
+    original = patch.set(TallyCoalescer, "_merge", merge)
 
 
 @mutant("of two additions of one principal the last counts", TALLIES)

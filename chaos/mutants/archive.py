@@ -20,21 +20,21 @@ from chaos.mutants.reach import (
 from cluster.archive.logs import LogPart, Piece
 from cluster.archive.names import LOGS
 from cluster.archive.objects import Upload
+from cluster.core.archiving import logs
+from cluster.core.archiving.archiver import Archiver
+from cluster.core.archiving.history import HistoryShipper
+from cluster.core.archiving.logs import READ_BYTES, LogShipper
+from cluster.core.archiving.uploads import Uploads
+from cluster.core.replicas import archived_replicas
+from cluster.core.snapshot.sender import SnapshotSender
 from cluster.errors import Unavailable
 from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, Term
 from cluster.node.object_store import Created, ObjectStore
-from cluster.pump.archiving import logs
-from cluster.pump.archiving.archiver import Archiver
-from cluster.pump.archiving.history import HistoryShipper
-from cluster.pump.archiving.logs import READ_BYTES, LogShipper
-from cluster.pump.archiving.uploads import Uploads
-from cluster.pump.replicas import archived_replicas
-from cluster.pump.snapshot.sender import SnapshotSender
 from cluster.raft.messages import AppendEntries, Run
-from cluster.restore import decisions, restore
+from cluster.restore import metadata, restore
 from cluster.restore.erased import Erased
 from cluster.shard.archived import Archived, LogHold
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.directory import NOTHING_HELD
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import held_alarms
@@ -131,7 +131,7 @@ def lines_share_entries(patch: Patch) -> None:
 
 @mutant("a follower cuts its log although the archive lacks it", ARCHIVES)
 def follower_cuts_unshipped_log(patch: Patch) -> None:
-    def compact(replica: ShardReplica, now_ms: float, turn: Turn, old: LogIndex | None = None) -> None:
+    def compact(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:
         hold = replica.archive
         if not replica.leads:
             replica.archive = None
@@ -144,7 +144,13 @@ def follower_cuts_unshipped_log(patch: Patch) -> None:
 @mutant("a replica that joins lacks the log that is not archived yet (once a bug of Moot)", ARCHIVES_AND_MOVES)
 def joined_without_unshipped_log(patch: Patch) -> None:
     def start(
-        sender: SnapshotSender, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: Turn, *, damaged: bool = False
+        sender: SnapshotSender,
+        replica: ShardReplica,
+        peer: ReplicaId,
+        now_ms: float,
+        turn: ReadyBuilder,
+        *,
+        damaged: bool = False,
     ) -> None:
         original(sender, replica, peer, now_ms, turn, damaged=True)
 
@@ -189,7 +195,7 @@ def archived_entries_emptied(patch: Patch) -> None:
 
 @mutant("alarms of a restored cluster ring before an operator has looked at it", ARCHIVES_AND_CLOCKS)
 def restored_alarms_ring(patch: Patch) -> None:
-    patch.set(decisions, "EVERYTHING_HELD", NOTHING_HELD)
+    patch.set(metadata, "EVERYTHING_HELD", NOTHING_HELD)
 
 
 @mutant("an earlier moment is restored with what was erased since then", RESTORED_ERASURES)

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import TILLS
+from cluster.core.clients.balances import Balances
 from cluster.documents.runtime import Code, Outcome
 from cluster.ids import DocumentId
-from cluster.pump.clients.balances import Balances
 from cluster.session.operations import Operation, Reply
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.task import Task
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import Lease, Usage
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.batcher import Batcher
@@ -24,7 +24,7 @@ MUTANTS, mutant = collector()
 
 @mutant("handlers that fail are free", TILLS)
 def failures_free(patch: Patch) -> None:
-    def charge(usage: Usage, document: DocumentId, commands: Sequence[Command], outcomes: Sequence[Outcome]) -> None:
+    def charge(usage: Usage, document: DocumentId, commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> None:
         ran = [place for place, outcome in enumerate(outcomes) if outcome.code is Code.OK]
         if ran:
             original(usage, document, [commands[place] for place in ran], [outcomes[place] for place in ran])
@@ -34,7 +34,7 @@ def failures_free(patch: Patch) -> None:
 
 @mutant("every replica charges for a command", TILLS)
 def followers_charge(patch: Patch) -> None:
-    def remember(applier: Applier, task: Task, turn: Turn) -> list[LiveDocument]:
+    def remember(applier: Applier, task: Task, turn: ReadyBuilder) -> list[LiveDocument]:
         if task.origins is None:
             for live, ran in task.rows:
                 applier._directory.usage.charge(live.id, ran.commands, ran.outcomes)

@@ -7,12 +7,12 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS
+from cluster.core.clients.streams import Streams
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.runtime import CONNECT_CHANNEL
 from cluster.gateway.session import Session
 from cluster.ids import Principal
-from cluster.pump.clients.streams import Streams
-from cluster.shard.persistence.walk import Walk
+from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.reads import connections
 from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import Fanout
@@ -44,7 +44,11 @@ def resumed_as_another(patch: Patch) -> None:
 
 @mutant("a new leader does not look for connections that did not return", LOBBIES)
 def nobody_looks_for_the_lost(patch: Patch) -> None:
-    patch.set(connections, "Walk", lambda cache, index, first, due_ms: Walk(cache, index, first, due_ms=math.inf))
+    patch.set(
+        connections,
+        "PendingWorkScanner",
+        lambda cache, index, first, due_ms: PendingWorkScanner(cache, index, first, due_ms=math.inf),
+    )
 
 
 @mutant("a watch that was ended before it was open is opened all the same, and never ends", LOBBIES)

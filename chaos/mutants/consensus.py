@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
+from cluster.core.node_core import NodeCore
 from cluster.ids import LogIndex, ReplicaId, Term
-from cluster.pump.pump import Pump
 from cluster.raft import core, follower, quorum, replication
 from cluster.raft.log import Log
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, RequestVoteReply
 from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 
 MUTANTS, mutant = collector()
 
@@ -46,18 +46,18 @@ def append_acked_before_sync(patch: Patch) -> None:
 
 @mutant("a write counts as durable when it is written, not when it is synced (trap 8)")
 def frames_leave_with_the_write(patch: Patch) -> None:
-    def send(turn: Turn, node: Any, item: Any) -> None:
+    def send(turn: ReadyBuilder, node: Any, item: Any) -> None:
         turn.send_now(node, item)
 
-    patch.set(Turn, "send_after_sync", send)
+    patch.set(ReadyBuilder, "send_after_sync", send)
 
 
 @mutant("one finished sync counts for everything written since it began")
 def sync_counts_for_later_writes(patch: Patch) -> None:
-    def persisted(pump: Pump, write: int, now_ms: float) -> Any:
-        return original(pump, pump.written, now_ms)
+    def persisted(core: NodeCore, write: int, now_ms: float) -> Any:
+        return original(core, core.written, now_ms)
 
-    original = patch.set(Pump, "persisted", persisted)
+    original = patch.set(NodeCore, "persisted", persisted)
 
 
 @mutant("the acknowledgement of an installed snapshot does not wait for the disk (trap 5)")

@@ -9,6 +9,15 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
+from cluster.core.archiving.lost_code import LostCode
+from cluster.core.deploy import metadata
+from cluster.core.deploy.bundles import BundleFetch
+from cluster.core.replicas import aborts, halts, held, quorum_recovery
+from cluster.core.replicas.aside import ReservesAside
+from cluster.core.replicas.failures import ReplicaFailures
+from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.reserves import Reserves
+from cluster.core.replicas.survivors import Survivors
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages
@@ -16,21 +25,12 @@ from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
-from cluster.pump.archiving.lost_code import LostCode
-from cluster.pump.deploy import decisions
-from cluster.pump.deploy.bundles import BundleFetch
-from cluster.pump.replicas import aborts, halts, held, quorum_recovery
-from cluster.pump.replicas.aside import ReservesAside
-from cluster.pump.replicas.failures import ReplicaFailures
-from cluster.pump.replicas.lost_logs import LostLogs
-from cluster.pump.replicas.reserves import Reserves
-from cluster.pump.replicas.survivors import Survivors
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
 from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.replica import ShardReplica
@@ -64,7 +64,7 @@ def halt_without_a_remedy(patch: Patch) -> None:
 
 @mutant("a replica that halts within an entry saves its documents", _in("halt-within-entry"), checker="states")
 def half_an_entry_saved(patch: Patch) -> None:
-    def apply(applier: Applier, index: LogIndex, payload: bytes, origins: Any, turn: Turn, *more: Any) -> Any:
+    def apply(applier: Applier, index: LogIndex, payload: bytes, origins: Any, turn: ReadyBuilder, *more: Any) -> Any:
         unsaved = list(applier._cache.unsaved.values())
         try:
             return before(applier, index, payload, origins, turn, *more)
@@ -137,12 +137,12 @@ def silent_voter_counts(patch: Patch) -> None:
 @mutant("a recovery ignores a silent node that is no known voter", _in("silent-newer-replica"), checker="losses")
 def silent_node_ignored(patch: Patch) -> None:
     patch.set(planner, "_check_all_answer", lambda *_: None)
-    patch.set(decisions, "missed_recovery", lambda *_: None)  # or the node would stop
+    patch.set(metadata, "missed_recovery", lambda *_: None)  # or the node would stop
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
 def unsurveyed_node_joins(patch: Patch) -> None:
-    patch.set(decisions, "missed_recovery", lambda *_: None)
+    patch.set(metadata, "missed_recovery", lambda *_: None)
 
 
 @mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")

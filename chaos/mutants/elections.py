@@ -8,10 +8,10 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, RIVALS, WIPES
+from cluster.core import liveness
+from cluster.core.heartbeats import Heartbeats
+from cluster.core.outbox import Outbox
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.pump import liveness
-from cluster.pump.heartbeats import Heartbeats
-from cluster.pump.outbox import Outbox
 from cluster.raft import core, election, quorum, replication, roles
 from cluster.raft.effects import Role
 from cluster.raft.messages import AppendEntriesReply, HardState, RequestVote, RequestVoteReply

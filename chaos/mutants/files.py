@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS
-from cluster.pump.archiving.files import FileShipper, _Shipment
-from cluster.pump.archiving.lost_files import LostFiles
+from cluster.core.archiving.files import FileShipper, _Shipment
+from cluster.core.archiving.lost_files import LostFiles
 from cluster.shard.assembly import _Voters
-from cluster.shard.intake import Intake
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
+from cluster.shard.request_tracker import RequestTracker
 from cluster.storage.files import FileStore
 
 MUTANTS, mutant = collector()
@@ -32,7 +32,7 @@ def erased_before_the_record_is_replaced(patch: Patch) -> None:
 
 @mutant("a promise for a file never ends in a shard that gets no more commands", UPLOADS)
 def promise_waits_for_a_command(patch: Patch) -> None:
-    patch.set(Intake, "propose_time", lambda intake, now_ms, wall_ms, turn: None)
+    patch.set(RequestTracker, "propose_time", lambda request_tracker, now_ms, wall_ms, turn: None)
 
 
 @mutant("a large file counts as archived when its first piece is", ARCHIVED_UPLOADS)

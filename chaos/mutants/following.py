@@ -6,11 +6,11 @@ import math
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SCORES
+from cluster.core.clients.live_parts import LiveParts
 from cluster.documents.runtime import Followed
 from cluster.documents.views.indexes import Index, Reach
-from cluster.pump.clients.live_parts import LiveParts
 from cluster.session.operations import Failure, Reply
-from cluster.shard.reads.standing import StandingQuestions
+from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.totals import Totals, _Count
 from cluster.shard.reads.waiting_watches import Waiting
 
@@ -46,10 +46,10 @@ def counted_again_without_who_waits(patch: Patch) -> None:
 @mutant("leaders forget a space for which nobody asks, although somebody waits for news of it", SCORES)
 def watched_space_forgotten(patch: Patch) -> None:
     def housekeep(totals: Totals) -> None:
-        waiting: dict[int, tuple[_Count, StandingQuestions]] = {}
+        waiting: dict[int, tuple[_Count, LiveQueryRegistry]] = {}
         for count in totals._counts.values():
             waiting[id(count)] = (count, count.standing)
-            count.standing = StandingQuestions()
+            count.standing = LiveQueryRegistry()
         original(totals)
         for count, standing in waiting.values():
             count.standing = standing

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ONE_DIVERGES
-from cluster.pump.divergence import detector
-from cluster.pump.divergence.comparison import ShardComparison
-from cluster.pump.divergence.follower import FollowerComparer
-from cluster.pump.divergence.new_epoch import EpochPlan
+from cluster.core.divergence import detector
+from cluster.core.divergence.comparison import ShardComparison
+from cluster.core.divergence.follower import FollowerComparer
+from cluster.core.divergence.new_epoch import EpochPlan
 from cluster.shard import divergence
 
 MUTANTS, mutant = collector()

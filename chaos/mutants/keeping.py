@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import RENEWALS, RENEWALS_WITH_WHOLE_HISTORY, SPLITS_WITH_WHOLE_HISTORY
-from cluster.pump.placement.confchange import ConfigurationChanges
+from cluster.core.placement.confchange import ConfigurationChanges
 from cluster.shard.model.directory import Directory
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitLeftovers

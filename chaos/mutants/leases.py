@@ -10,11 +10,11 @@ from chaos.mutants.reach import (
     LEASES_AND_DELAYS,
     LEASES_AND_PAUSES,
 )
+from cluster.core.liveness import NodeLiveness
 from cluster.ids import NodeId
-from cluster.pump.liveness import NodeLiveness
 from cluster.raft import lease
 from cluster.raft.state import State
-from cluster.shard.intake import Intake
+from cluster.shard.request_tracker import RequestTracker
 
 MUTANTS, mutant = collector()
 
@@ -53,7 +53,7 @@ def lease_kept_while_handing_over(patch: Patch) -> None:
 
 @mutant("an answer under a lease is sent although the lease ended while the answer was computed", LEASES_AND_PAUSES)
 def lease_not_looked_at_again(patch: Patch) -> None:
-    def answer(intake: Intake, reads: Any, now_ms: float, turn: Any, expired: Any, clock: Any) -> None:
-        original(intake, reads, now_ms, turn, expired, lambda: now_ms)
+    def answer(request_tracker: RequestTracker, reads: Any, now_ms: float, turn: Any, expired: Any, clock: Any) -> None:
+        original(request_tracker, reads, now_ms, turn, expired, lambda: now_ms)
 
-    original = patch.set(Intake, "_answer_by_lease", answer)
+    original = patch.set(RequestTracker, "_answer_by_lease", answer)

@@ -65,17 +65,17 @@ def ring_never_slows(patch: Patch) -> None:
 
 @mutant("an update that has to pause is forgotten, so a ring of links stops", LINKS_IN_RINGS)
 def paused_update_forgotten(patch: Patch) -> None:
-    def schedule(duty: links.Links, number: int, follow: Any) -> None:
+    def schedule(leader_task: links.Links, number: int, follow: Any) -> None:
         if not links.pause_after(decode_update(follow.update).hops):
-            original(duty, number, follow)
+            original(leader_task, number, follow)
 
     original = patch.set(links.Links, "_schedule", schedule)
 
 
 @mutant("documents with too many links take turns without a pause", TOO_MANY_LINKS)
 def turns_without_a_pause(patch: Patch) -> None:
-    def open_next(duty: links.Links, now_ms: float) -> None:
-        original(duty, now_ms)
-        duty._open_ms = -math.inf
+    def open_next(leader_task: links.Links, now_ms: float) -> None:
+        original(leader_task, now_ms)
+        leader_task._open_ms = -math.inf
 
     original = patch.set(links.Links, "_open", open_next)

@@ -8,10 +8,10 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import MOVES, TRANSFERS
+from cluster.core.placement import confchange
+from cluster.core.placement.map_sync import MapSync
+from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.ids import LogIndex, ReplicaId
-from cluster.pump.placement import confchange
-from cluster.pump.placement.map_sync import MapSync
-from cluster.pump.replicas.lifecycle import ReplicaLifecycle
 from cluster.raft import configuration, election, membership, quorum, transfer
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.raft.state import State

@@ -6,7 +6,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import COUNTED_WORK, FLOODS, OVERLOADS, PATIENT_CLIENTS
 from cluster.gateway.session import Session
 from cluster.http2 import spare_files
-from cluster.shard.model.shares import Shares
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.proposals.admission import Admission, Arrived, Refused
 from cluster.shard.proposals.batcher import Batcher
 
@@ -45,7 +45,7 @@ def waiting_commands_forgotten(patch: Patch) -> None:
 
 @mutant("nobody is charged for what commands cost, so a slice has any number of dear ones", OVERLOADS)
 def costs_not_charged(patch: Patch) -> None:
-    patch.set(Shares, "charge", lambda shares, now_ms, took_ms, costs: None)
+    patch.set(FairShareAccounting, "charge", lambda shares, now_ms, took_ms, costs: None)
 
 
 @mutant("a viewer is cut off as a slow reader as soon as much waits for it, however fast it reads")

@@ -6,14 +6,14 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import DAMAGED_LOGS, PLACEMENT, WRONG_CLOCKS
+from cluster.core.placement import controller as core_controller
+from cluster.core.placement.reports import PlacementReporter
 from cluster.ids import NodeId
 from cluster.placement import controller
 from cluster.placement.draft import Draft
 from cluster.placement.plan import Order
 from cluster.placement.tolerance import Tolerance
 from cluster.placement.view import ClusterView, Place
-from cluster.pump.placement import controller as pump_controller
-from cluster.pump.placement.reports import PlacementReporter
 from cluster.shard.messages.placement import OrderedMove, OrderedTransfer
 
 MUTANTS, mutant = collector()
@@ -30,7 +30,7 @@ def placement_adds_and_keeps(patch: Patch) -> None:
         message: OrderedMove | OrderedTransfer = original(order, view)
         return replace(message, leaving=NodeId("")) if isinstance(message, OrderedMove) else message
 
-    original = patch.set(pump_controller, "_ordered", ordered)
+    original = patch.set(core_controller, "_ordered", ordered)
 
 
 @mutant("a new controller does not ask for the reports that the old one had", PLACEMENT)

@@ -9,6 +9,7 @@ from msgspec import json, structs
 
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
+from cluster.core.clients import aggregates as queries
 from cluster.documents.declaration import aggregates, class_reader, policies, refusals
 from cluster.documents.declaration.policies import Resolved
 from cluster.documents.deploy import privacy_check
@@ -23,7 +24,6 @@ from cluster.documents.state.trace import Trace
 from cluster.documents.views.answers import AnswerRedactor
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
-from cluster.pump.clients import aggregates as queries
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout

@@ -11,22 +11,22 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
 from cluster.archive.retention import Fork
+from cluster.core.archiving.archiver import Archiver
+from cluster.core.archiving.audit import Auditor
+from cluster.core.archiving.files import FileShipper
+from cluster.core.archiving.identity import ArchiveIdentity
+from cluster.core.archiving.logs import LogObject
+from cluster.core.archiving.lost_packs import LostPacks
+from cluster.core.archiving.ownership import Ownership
+from cluster.core.archiving.scrub import Scrubber
 from cluster.ids import LogIndex
 from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
 from cluster.overview import recovery
-from cluster.pump.archiving.archiver import Archiver
-from cluster.pump.archiving.audit import Auditor
-from cluster.pump.archiving.files import FileShipper
-from cluster.pump.archiving.identity import ArchiveIdentity
-from cluster.pump.archiving.logs import LogObject
-from cluster.pump.archiving.lost_packs import LostPacks
-from cluster.pump.archiving.ownership import Ownership
-from cluster.pump.archiving.scrub import Scrubber
 from cluster.raft.lineage import Lineage
-from cluster.restore import catalog, consistency, erased, fallback, past, restore
+from cluster.restore import catalog, consistency, erased, fallback, restore, restore_source
 from cluster.restore.cut import Cut
-from cluster.restore.decisions import SystemDocument
+from cluster.restore.metadata import SystemDocument
 from cluster.restore.provenance import Provenance
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.replica import ShardReplica
@@ -46,7 +46,7 @@ def lines_counted(patch: Patch) -> None:
 
 @mutant("a restore fills a gap with entries that a recovery abandoned", _in("gap-after-recovery"), checker="states")
 def abandoned_entries_restored(patch: Patch) -> None:
-    patch.set(past, "is_inherited", lambda lineage, index: bool(lineage.forks))
+    patch.set(restore_source, "is_inherited", lambda lineage, index: bool(lineage.forks))
 
 
 @mutant("a line counts before the archive has its fork", _in("lost-before-fork"), checker="archives")
@@ -61,7 +61,7 @@ def abandoned_line_retained(patch: Patch) -> None:
 
 @mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
 def overwritten_split_restored(patch: Patch) -> None:
-    patch.set(past, "_is_refuted", lambda *arguments: False)
+    patch.set(restore_source, "_is_refuted", lambda *arguments: False)
 
 
 @mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")

@@ -14,13 +14,13 @@ from cluster.documents.runtime import ABSENT, Item, ItemId
 from cluster.session.operations import Reply
 from cluster.shard.apply import forks, kinds, runner
 from cluster.shard.messages.items import Fence, Memory, decode_memory
-from cluster.shard.model.deduplication import HeardItems, Verdict
+from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command
-from cluster.shard.persistence.walk import Walk
+from cluster.shard.model.entries import LogCommand
+from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals import outbox_relay
-from cluster.shard.proposals.courier import Act, Courier, Ending
-from cluster.shard.proposals.forgetting import Forgetting
+from cluster.shard.proposals.dedup_gc import DedupGC
+from cluster.shard.proposals.delivery import Act, DeliveryStateMachine, Ending
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 
 MUTANTS, mutant = collector()
@@ -29,11 +29,11 @@ MUTANTS, mutant = collector()
 def _judge_otherwise(patch: Patch, wrong: Verdict) -> None:
     """Let items run that should not for this reason."""
 
-    def judge(heard: HeardItems, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> Verdict:
+    def judge(heard: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> Verdict:
         verdict: Verdict = original(heard, sender, item, fence, epoch, senders_max)
         return Verdict.RUN if verdict is wrong else verdict
 
-    original = patch.set(HeardItems, "judge", judge)
+    original = patch.set(DedupTable, "judge", judge)
 
 
 @mutant("an item runs again if its answer is lost", SENDS)
@@ -48,23 +48,23 @@ def fences_ignored(patch: Patch) -> None:
 
 @mutant("senders are forgotten while their items wait", SENDS)
 def forgotten_unasked(patch: Patch) -> None:
-    def take(forgetting: Forgetting, now_ms: float) -> Any:
+    def take(forgetting: DedupGC, now_ms: float) -> Any:
         for name, crowded in forgetting._crowded.items():
             live = forgetting._cache.peek(*name)
             if live is not None and live.heard is not None:
                 crowded.concluded = [(heard.sender, heard.item) for heard in live.heard.quietest(0, 64)]
         return original(forgetting, now_ms)
 
-    original = patch.set(Forgetting, "take", take)
+    original = patch.set(DedupGC, "take", take)
 
 
 @mutant("a leader brings items with a fence that it never confirmed", SENDS)
 def fence_unconfirmed(patch: Patch) -> None:
-    def told(courier: Courier, memory: Memory) -> Act:
-        act: Act = original(courier, memory)
-        return courier.confirmed() if act is Act.CONFIRM else act
+    def told(machine: DeliveryStateMachine, memory: Memory) -> Act:
+        act: Act = original(machine, memory)
+        return machine.confirmed() if act is Act.CONFIRM else act
 
-    original = patch.set(Courier, "told", told)
+    original = patch.set(DeliveryStateMachine, "told", told)
 
 
 @mutant("an item that was sent before counts as undone if a replica near by has not heard of it", SENDS)
@@ -72,7 +72,7 @@ def replica_believed(patch: Patch) -> None:
     def glanced(relay: OutboxRelay, lane: Any, reply: Reply, now_ms: float) -> None:
         item = (lane.name, lane.to, lane.item.id)
         if item in sent and reply.failure is None and decode_memory(reply.payload).item != lane.item.id:
-            lane.courier.ending = Ending(ABSENT)
+            lane.machine.ending = Ending(ABSENT)
             relay._do(lane, Act.CONCLUDE, now_ms)
         else:
             sent.add(item)
@@ -85,7 +85,7 @@ def replica_believed(patch: Patch) -> None:
 
 @mutant("what a document has sent is lost when it is deleted", SENDS)
 def outbox_deleted(patch: Patch) -> None:
-    def end_changes(live: LiveDocument, command: Command) -> None:
+    def end_changes(live: LiveDocument, command: LogCommand) -> None:
         parting = live.parting
         original(live, command)
         live.parting = parting
@@ -121,7 +121,9 @@ def next_item_unheard(patch: Patch) -> None:
 
 @mutant("a new leader does not look for what documents have sent before", SENDS)
 def outboxes_unread(patch: Patch) -> None:
-    patch.set(outbox_relay, "Walk", lambda cache, index, first: Walk(cache, index, first, due_ms=math.inf))
+    patch.set(
+        outbox_relay, "PendingWorkScanner", lambda cache, index, first: PendingWorkScanner(cache, index, first, due_ms=math.inf)
+    )
 
 
 @mutant("a fork pays again what the original has on its way", SENDS_AND_FORKS)

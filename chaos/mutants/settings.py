@@ -11,7 +11,7 @@ from chaos.mutants.reach import SETTINGS
 from cluster.shard.apply.runner import CommandRunner
 from cluster.shard.apply.task import Task
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.batcher import Batcher
 
 MUTANTS, mutant = collector()
@@ -28,7 +28,7 @@ def own_limits(patch: Patch) -> None:
 
 @mutant("leaders do not log the limits of a space", SETTINGS)
 def limits_not_logged(patch: Patch) -> None:
-    def encode(batcher: Batcher, commands: list[Command], *arguments: Any) -> bytes:
+    def encode(batcher: Batcher, commands: list[LogCommand], *arguments: Any) -> bytes:
         known = batcher.directory.settings
         limits, known.limits = known.limits, {}
         try:

@@ -9,13 +9,13 @@ from chaos.mutants.reach import COLD_DOCUMENTS
 from cluster.archive.names import PACKS
 from cluster.archive.objects import Upload
 from cluster.archive.packs import Pack
+from cluster.core.archiving.packing import Packer, _Search
+from cluster.core.archiving.uploads import Uploads
 from cluster.documents.runtime import Program
-from cluster.pump.archiving.packing import Packer, _Search
-from cluster.pump.archiving.uploads import Uploads
 from cluster.session.table import SessionTable
 from cluster.shard.apply import shelving
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence import last_rows
 
 MUTANTS, mutant = collector()
@@ -54,7 +54,7 @@ def last_commands_stay_in_the_archive(patch: Patch) -> None:
 
 @mutant("a document that has changed is shelved as it was before", COLD_DOCUMENTS)
 def changed_document_shelved(patch: Patch) -> None:
-    def shelve(live: LiveDocument, command: Command, cluster: bytes) -> bool:
+    def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
         live.chain, chain = shelving._decode_order(command.payload).chain, live.chain
         shelved: bool = original(live, command, cluster)
         live.chain = chain

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import WIPES
+from cluster.core.liveness import NodeLiveness
+from cluster.core.replicas.unquiesce import Unquiescer
+from cluster.core.schedule import Schedule
 from cluster.ids import ShardId
-from cluster.pump.liveness import NodeLiveness
-from cluster.pump.replicas.unquiesce import Unquiescer
-from cluster.pump.schedule import Schedule
 from cluster.raft import quiescence
 from cluster.raft.effects import Role
 from cluster.raft.state import State

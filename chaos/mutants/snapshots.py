@@ -8,10 +8,10 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import OLD_HISTORY
+from cluster.core.snapshot import sender as snapshot_sender
+from cluster.core.snapshot.receiver import SnapshotReceiver
+from cluster.core.snapshot.sender import SnapshotSender
 from cluster.ids import DocumentId, LogIndex, ReplicaId
-from cluster.pump.snapshot import sender as snapshot_sender
-from cluster.pump.snapshot.receiver import SnapshotReceiver
-from cluster.pump.snapshot.sender import SnapshotSender
 from cluster.raft import follower, replication
 from cluster.raft.lineage import Lineage
 from cluster.raft.progress import Progress, ProgressState

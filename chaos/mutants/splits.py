@@ -6,8 +6,8 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SPLITS
+from cluster.core.replicas import lifecycle
 from cluster.ids import DocumentId, LogIndex, ShardId
-from cluster.pump.replicas import lifecycle
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard import split
 from cluster.shard.model.document import LiveDocument

@@ -17,20 +17,20 @@ from chaos.mutants.reach import (
     POWER_CUTS,
     TORN_LOGS,
 )
+from cluster.core.clients.routes import Routes
+from cluster.core.inbox import Inbox
+from cluster.core.node_core import NodeCore
+from cluster.core.outbox import Ready
+from cluster.core.snapshot.receiver import SnapshotReceiver
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull
 from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
-from cluster.pump.clients.routes import Routes
-from cluster.pump.inbox import Inbox
-from cluster.pump.outbox import Output
-from cluster.pump.pump import Pump
-from cluster.pump.snapshot.receiver import SnapshotReceiver
 from cluster.raft.effects import Persist
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, HardState
 from cluster.session.failures import failure_of
 from cluster.session.operations import Operation, Reply
 from cluster.shard import refusals
-from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
+from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
 from cluster.shard.model.directory import Directory
 from cluster.shard.replica import ShardReplica
 from cluster.simulate import driver
@@ -46,7 +46,7 @@ MUTANTS, mutant = collector()
 
 @mutant("a node without peers answers before its disk is synced", LONE_NODES)
 def lone_node_answers_before_its_sync(patch: Patch) -> None:
-    def run(*arguments: Any) -> tuple[Output, bool]:
+    def run(*arguments: Any) -> tuple[Ready, bool]:
         held, _ = original(*arguments)
         return held, False
 
@@ -122,7 +122,7 @@ def first_entry_dropped(patch: Patch) -> None:
 @mutant("a node does not notice that its disk is full, and takes writes", FULL_DISKS)
 def full_disk_unnoticed(patch: Patch) -> None:
     patch.set(Routes, "_refuse_commands", lambda routes, stream, operations, full: operations)
-    patch.set(Pump, "set_room", lambda pump, no_room, now_ms: None)
+    patch.set(NodeCore, "set_room", lambda core, no_room, now_ms: None)
 
 
 @mutant("a node whose disk is full refuses reads too", FULL_DISKS)
@@ -137,11 +137,11 @@ def full_disk_refuses_reads(patch: Patch) -> None:
 
 @mutant("a node whose disk was full does not notice that it has room again", FULL_DISKS)
 def room_never_comes_back(patch: Patch) -> None:
-    def set_room(pump: Pump, no_room: str, now_ms: float) -> None:
+    def set_room(core: NodeCore, no_room: str, now_ms: float) -> None:
         if no_room:
-            original(pump, no_room, now_ms)
+            original(core, no_room, now_ms)
 
-    original = patch.set(Pump, "set_room", set_room)
+    original = patch.set(NodeCore, "set_room", set_room)
 
 
 # damage
@@ -234,7 +234,7 @@ def rot_told_to_clients(patch: Patch) -> None:
 
 @mutant("a replica with a damaged state is not repaired from its peers", DAMAGED_RECORDS)
 def damaged_state_never_repaired(patch: Patch) -> None:
-    def look_after(receiver: SnapshotReceiver, replica: ShardReplica, turn: Turn) -> None:
+    def look_after(receiver: SnapshotReceiver, replica: ShardReplica, turn: ReadyBuilder) -> None:
         if not replica.health.damaged:
             original(receiver, replica, turn)
 
@@ -243,7 +243,7 @@ def damaged_state_never_repaired(patch: Patch) -> None:
 
 @mutant("a replica with a damaged state goes on serving", DAMAGED_RECORDS)
 def damaged_replica_serves_on(patch: Patch) -> None:
-    def found(replica: ShardReplica, what: str, turn: Turn) -> None:
+    def found(replica: ShardReplica, what: str, turn: ReadyBuilder) -> None:
         return None
 
     patch.set(ShardReplica, "found_unreadable", found)

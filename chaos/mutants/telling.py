@@ -20,16 +20,16 @@ from chaos.mutants.reach import (
     SMALL_CROWDS,
     SMALL_CROWDS_AND_CREDIT,
 )
+from cluster.core.clients.streams import Streams
+from cluster.core.clients.unreachable_leaders import UnreachableLeaders
+from cluster.core.clients.watch_failover import WatchFailover
+from cluster.core.clients.watch_groups import WatchMultiplexer
+from cluster.core.clients.watches import Watch
+from cluster.core.inbox import Inbox
+from cluster.core.liveness import NodeLiveness
+from cluster.core.node_core import NodeCore
 from cluster.documents.views.evaluator import Evaluator
 from cluster.ids import DocumentId, NodeId
-from cluster.pump.clients.crowds import Crowds
-from cluster.pump.clients.streams import Streams
-from cluster.pump.clients.unreachable_leaders import UnreachableLeaders
-from cluster.pump.clients.watch_failover import WatchFailover
-from cluster.pump.clients.watches import Watch
-from cluster.pump.inbox import Inbox
-from cluster.pump.liveness import NodeLiveness
-from cluster.pump.pump import Pump
 from cluster.raft import core, reads
 from cluster.raft.state import State
 from cluster.session import spreading
@@ -275,7 +275,7 @@ def crowds_never_disperse(patch: Patch) -> None:
 
 @mutant("a viewer in a crowd is answered before its node has passed on the change to it", SMALL_CROWDS_AND_CREDIT)
 def answers_overtake_crowds(patch: Patch) -> None:
-    patch.set(Crowds, "late_of", lambda crowds, stream: [])
+    patch.set(WatchMultiplexer, "late_of", lambda crowds, stream: [])
 
 
 @mutant("who opens a watch is sent the first view of others, although the document has changed since")
@@ -305,8 +305,8 @@ def refused_arguments_kept(patch: Patch) -> None:
 
 @mutant("a gateway hears that its watches were closed only when all lanes to it are connected again", BREAKS_AND_CREDIT)
 def answers_pass_a_broken_lane(patch: Patch) -> None:
-    def on_disconnected(pump: Pump, node: NodeId, refused: bool, now_ms: float) -> None:
-        original(pump, node, refused, now_ms)
-        pump._outbox.resets.discard(node)
+    def on_disconnected(core: NodeCore, node: NodeId, refused: bool, now_ms: float) -> None:
+        original(core, node, refused, now_ms)
+        core._outbox.resets.discard(node)
 
-    original = patch.set(Pump, "on_disconnected", on_disconnected)
+    original = patch.set(NodeCore, "on_disconnected", on_disconnected)

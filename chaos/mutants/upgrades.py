@@ -17,10 +17,10 @@ from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.runner import CommandRunner
 from cluster.shard.apply.upgrades import Upgrades
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.deployments import Plan, Space
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.reads.reader import Reader
 from cluster.storage.bundles import BundleStore
@@ -122,7 +122,7 @@ def repeats_across_upgrades_compared(patch: Patch) -> None:
 
 @mutant("an entry begins to run before all code that it names is compiled, and begins again when it is")
 def entry_begins_without_its_code(patch: Patch) -> None:
-    def shares(applier: Applier, commands: list[Command]) -> Any:
+    def shares(applier: Applier, commands: list[LogCommand]) -> Any:
         return original(applier, [msgspec.structs.replace(command, kind=CommandKind.SEND) for command in commands])
 
     original = patch.set(Applier, "_shares", shares)

@@ -7,11 +7,11 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, LONE_ALARMS, ONE_CLOCK_AHEAD
+from cluster.core import clocks as clocks_module
+from cluster.core.clocks import Clocks
 from cluster.documents.handlers.alarms import PendingHandlers
 from cluster.errors import NotArmed
 from cluster.ids import NodeId
-from cluster.pump import clocks as clocks_module
-from cluster.pump.clocks import Clocks
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.slewed_clock import SlewedClock
 from cluster.storage.records import RecordStore

@@ -62,7 +62,7 @@ def undone_once_at_most(patch: Patch) -> None:
 @mutant("an answer that cannot be delivered counts as a failed attempt, so the function runs again", KIOSKS)
 def undeliverable_runs_again(patch: Patch) -> None:
     async def reject(job: delivery.Job, cause: str) -> str:
-        job.desk.give_back(job.ask, timedelta(milliseconds=50))
+        job.backend.give_back(job.ask, timedelta(milliseconds=50))
         return ""
 
     patch.set(delivery, "_reject", reject)

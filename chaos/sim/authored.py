@@ -57,7 +57,7 @@ from cluster.ids import DocumentId, NodeId, Position, Principal, ShardId
 from cluster.session.failures import error_of
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command, HistoryRow, decode_row
+from cluster.shard.model.entries import HistoryRow, LogCommand, decode_row
 from cluster.simulate.document import raised_by
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
@@ -239,9 +239,9 @@ class Authored(Observer):
         """How long it takes until something of a document is due."""
         times_ms: dict[ShardId, float] = {}
         for node in self.world.running():
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 if replica.serves or shard not in times_ms:
-                    times_ms[shard] = replica.time_at(node.clock_ms, node.pump.clocks.stamp(replica, node.wall_ms))
+                    times_ms[shard] = replica.time_at(node.clock_ms, node.core.clocks.stamp(replica, node.wall_ms))
         shard_of = self.world.splits.shard_map.shard_of
         now_ms = self.world.true_wall_ms
         return min(
@@ -299,7 +299,7 @@ class Authored(Observer):
         """The document at a replica that has come furthest. None if no node has one now."""
         found: list[LiveDocument] = []
         for node in self.world.running():
-            replica = node.pump.replicas.get(node.pump.router.shard_of(*self.name))
+            replica = node.core.replicas.get(node.core.router.shard_of(*self.name))
             if replica is not None:
                 with suppress(CodeMissing, StorageDamaged):  # others have it whole
                     found.append(replica.cache.get(*self.name))
@@ -330,9 +330,9 @@ class Authored(Observer):
 
     # -- what the world tells ----------------------------------------------------------------------------------------
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == self.name[0]:
-            live = node.pump.replicas[shard].cache.peek(*self.name)  # type: ignore[index]
+            live = node.core.replicas[shard].cache.peek(*self.name)  # type: ignore[index]
             self._check(live)
             if live is None or command.key != self.name[1] or (live.epoch, live.index) < self._told:
                 return  # another replica has told it
@@ -341,9 +341,9 @@ class Authored(Observer):
                 self.world.note("actor", *told.split(" ", 1))
 
     def applied(self, node: SimulatedNode) -> None:
-        for replica in node.pump.replicas.values():
+        for replica in node.core.replicas.values():
             if self._late and late_alarms(node, replica, self.world.streams.named("authored/late")):
-                node.pump.replica_changed(replica, node.clock_ms)
+                node.core.replica_changed(replica, node.clock_ms)
             self._check(replica.cache.peek(*self.name))
             for live in replica.cache._documents.values():  # they may have left the memory when time is to pass
                 if live.id not in self._due or self._due[live.id][0] < live.position:

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from chaos.sim.event_loop import SimulatedLoop
+from cluster.core.node_core import NodeCore
 from cluster.errors import Unavailable
 from cluster.gateway.admin import from_dict, to_dict
 from cluster.ids import NodeId
@@ -24,7 +25,6 @@ from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
 from cluster.node.system_document import SystemDocumentClient
 from cluster.overview.calls import Place, Way
-from cluster.pump.pump import Pump
 from cluster.session.operations import Operation, Reply
 
 OPERATOR = "alice@acme"
@@ -34,7 +34,7 @@ Result = TypeVar("Result")
 class BareNode(Protocol):
     """A running pump, with what its owner must do for it."""
 
-    pump: Pump
+    core: NodeCore
     engine: Any
 
     def turn(self) -> None:
@@ -62,10 +62,10 @@ class BareWay(Way):
         return from_dict(GetMessageClass(method.output_type), await self._answer(node, method.name, to_dict(request)))
 
     async def _answer(self, node: BareNode, method: str, request: Row) -> Row:
-        pump = node.pump
+        core = node.core
         if method == "GetStatus":
-            archive: Row | None = None if pump.archiver is None else {"ended": pump.archiver.ended}
-            return {"node_id": pump.node, "cluster_id": pump.directory.cluster_id.hex(), "archive": archive}
+            archive: Row | None = None if core.archiver is None else {"ended": core.archiver.ended}
+            return {"node_id": core.node, "cluster_id": core.directory.cluster_id.hex(), "archive": archive}
         if method == "ListNodes":
             return {"nodes": [{"node_id": name, "gateway_address": name} for name in self.nodes]}
         if method in METHODS_WITH_PRINCIPAL:
@@ -83,8 +83,8 @@ class BareWay(Way):
             return node.call(operation)
 
         loop.wake = wake
-        system = SystemDocumentClient(node.pump, ask, entropy=lambda size: b"")
-        parts = {"pump": node.pump, "engine": node.engine, "loop": loop, "system_document": system}
+        system = SystemDocumentClient(node.core, ask, entropy=lambda size: b"")
+        parts = {"core": node.core, "engine": node.engine, "loop": loop, "system_document": system}
         return cast(AdminContext, SimpleNamespace(**parts, nodes=list, monotonic_ms=self.now_ms))
 
 

@@ -20,6 +20,16 @@ SHARE: Final = 0.15
 TINY: Final = 0.6
 """Probability of each bound in these seeds."""
 
+_STREAM_NAMES: Final = {
+    "core.files.fetcher": "pump.files.receipts",
+    "core.files.reconciler": "pump.files.keeping",
+    "core.replicas.log_retention": "pump.replicas.old_logs",
+    "shard.persistence.pending_work": "shard.persistence.walk",
+    "shard.proposals.dedup_gc": "shard.proposals.forgetting",
+    "shard.request_tracker": "shard.intake",
+}
+"""A random stream keeps its name when its module or package is renamed, so that every seed still replays the same run."""
+
 
 @dataclass(frozen=True, slots=True)
 class Bound:
@@ -34,6 +44,11 @@ class Bound:
     def modules(self) -> list[ModuleType]:
         return [import_module(f"cluster.{place}") for place in (self.place, *self.importers)]
 
+    @property
+    def stream(self) -> str:
+        """The name of the random stream that decides whether a seed uses this bound."""
+        return f"{_STREAM_NAMES.get(self.place, self.place.replace('core.', 'pump.', 1))}.{self.name}"
+
     def __str__(self) -> str:
         return f"{self.place}.{self.name}={self.value}"
 
@@ -43,75 +58,75 @@ ALWAYS: Final = (
     Bound("shard.reads.totals", "SLICE_BYTES", 1),
     Bound("shard.reads.totals", "CHANGED_AT_ONCE", 1),
     Bound("shard.reads.totals", "CHANGED_MAX", 2),
-    Bound("pump.clients.aggregates", "MERGED_BYTES", 1),
+    Bound("core.clients.aggregates", "MERGED_BYTES", 1),
     # So few of the best are kept that leaders have to count again and again, and they forget soon what nobody asks for.
     Bound("documents.views.measures", "KEPT", 2),
     Bound("documents.views.measures", "RECENT_MAX", 2),
     Bound("shard.reads.totals", "FORGOTTEN_AFTER", 3),
     # The archive is asked again soon.
     Bound(
-        "pump.archiving.uploads",
+        "core.archiving.uploads",
         "RETRY_MS",
         20,
-        tuple(f"pump.archiving.{name}" for name in ("audit", "bases", "files", "identity", "ownership")),
+        tuple(f"core.archiving.{name}" for name in ("audit", "bases", "files", "identity", "ownership")),
     ),
-    Bound("pump.archiving.uploads", "RETRY_MS_MAX", 200),
-    Bound("pump.archiving.logs", "ROLL_CALL_MS", 5_000),
-    Bound("pump.archiving.lost_files", "RETRY_MS", 100.0),
+    Bound("core.archiving.uploads", "RETRY_MS_MAX", 200),
+    Bound("core.archiving.logs", "ROLL_CALL_MS", 5_000),
+    Bound("core.archiving.lost_files", "RETRY_MS", 100.0),
     # Nodes look for old history and for files without a name all the time.
-    Bound("pump.old_history", "FIRST_MS", 100),
-    Bound("pump.old_history", "PAUSE_MS", 20),
-    Bound("pump.old_history", "EVERY_MS", 100),
-    Bound("pump.files.keeping", "LOOK_MS", 200.0),
-    Bound("pump.files.keeping", "LEFT_MS", 20_000.0),
+    Bound("core.old_history", "FIRST_MS", 100),
+    Bound("core.old_history", "PAUSE_MS", 20),
+    Bound("core.old_history", "EVERY_MS", 100),
+    Bound("core.files.reconciler", "LOOK_MS", 200.0),
+    Bound("core.files.reconciler", "LEFT_MS", 20_000.0),
     # Histories and large files come in several pieces.
     Bound("storage.history", "ONE_BY_ONE_BYTES", 400),
-    Bound("pump.archiving.history", "OBJECT_BYTES", 1_000),
-    Bound("pump.archiving.files", "PIECE_PARTS", 2),
+    Bound("core.archiving.history", "OBJECT_BYTES", 1_000),
+    Bound("core.archiving.files", "PIECE_PARTS", 2),
 )
 """Every run has these."""
 
 BOUNDS: Final = (
-    Bound("pump.archiving.bases", "NAMES_AT_ONCE", 1),
-    Bound("pump.archiving.bases", "OBJECTS_AT_ONCE_MAX", 1),
-    Bound("pump.archiving.bases", "READ_BYTES", 1),
-    Bound("pump.archiving.code", "AT_ONCE_MAX", 1),
-    Bound("pump.archiving.fetching", "PACKS_MAX", 1),
-    Bound("pump.archiving.files", "NAMES_AT_ONCE", 1),
-    Bound("pump.archiving.logs", "READ_BYTES", 1),
-    Bound("pump.archiving.packing", "PACK_BYTES", 1),
-    Bound("pump.archiving.packing", "READ_BYTES", 1),
-    Bound("pump.clients.feeds", "SHARDS_AT_ONCE", 1),
-    Bound("pump.clients.live_queries", "LOOKED_AT_ONCE", 1),
-    Bound("pump.clients.live_queries", "SERVED_AT_ONCE", 1),
-    Bound("pump.clients.streams", "DELTAS_PASSED_AT_ONCE", 1),
-    Bound("pump.clients.streams", "WATCHES_SERVED_AT_ONCE", 1),
-    Bound("pump.clients.watch_failover", "WATCHES_REOPENED_AT_ONCE", 1),
-    Bound("pump.files.keeping", "ROWS_AT_ONCE", 1),
-    Bound("pump.files.receipts", "AT_ONCE_MAX", 1),
-    Bound("pump.frames", "FRAME_BYTES_SPLIT", 200),
-    Bound("pump.liveness", "ROUNDS_KEPT", 4),
-    Bound("pump.replicas.old_logs", "AT_ONCE", 1),
-    Bound("pump.replicas.peer_failures", "TOLD_PER_TURN", 1),
-    Bound("pump.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
-    Bound("pump.replicas.unquiesce", "WAKES_PER_TURN", 1),
-    Bound("pump.schedule", "STANDING_MAX", 1),
-    Bound("pump.schedule", "TIMERS_PER_TURN", 1),
-    Bound("pump.snapshot.history", "PULLS_MAX", 1),
-    Bound("pump.snapshot.sender", "TRANSFERS_MAX", 1, ("pump.snapshot.receiver",)),
+    Bound("core.archiving.bases", "NAMES_AT_ONCE", 1),
+    Bound("core.archiving.bases", "OBJECTS_AT_ONCE_MAX", 1),
+    Bound("core.archiving.bases", "READ_BYTES", 1),
+    Bound("core.archiving.code", "AT_ONCE_MAX", 1),
+    Bound("core.archiving.fetching", "PACKS_MAX", 1),
+    Bound("core.archiving.files", "NAMES_AT_ONCE", 1),
+    Bound("core.archiving.logs", "READ_BYTES", 1),
+    Bound("core.archiving.packing", "PACK_BYTES", 1),
+    Bound("core.archiving.packing", "READ_BYTES", 1),
+    Bound("core.clients.feeds", "SHARDS_AT_ONCE", 1),
+    Bound("core.clients.live_queries", "LOOKED_AT_ONCE", 1),
+    Bound("core.clients.live_queries", "SERVED_AT_ONCE", 1),
+    Bound("core.clients.streams", "DELTAS_PASSED_AT_ONCE", 1),
+    Bound("core.clients.streams", "WATCHES_SERVED_AT_ONCE", 1),
+    Bound("core.clients.watch_failover", "WATCHES_REOPENED_AT_ONCE", 1),
+    Bound("core.files.reconciler", "ROWS_AT_ONCE", 1),
+    Bound("core.files.fetcher", "AT_ONCE_MAX", 1),
+    Bound("core.frames", "FRAME_BYTES_SPLIT", 200),
+    Bound("core.liveness", "ROUNDS_KEPT", 4),
+    Bound("core.replicas.log_retention", "AT_ONCE", 1),
+    Bound("core.replicas.peer_failures", "TOLD_PER_TURN", 1),
+    Bound("core.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
+    Bound("core.replicas.unquiesce", "WAKES_PER_TURN", 1),
+    Bound("core.schedule", "STANDING_MAX", 1),
+    Bound("core.schedule", "TIMERS_PER_TURN", 1),
+    Bound("core.snapshot.history", "PULLS_MAX", 1),
+    Bound("core.snapshot.sender", "TRANSFERS_MAX", 1, ("core.snapshot.receiver",)),
     Bound("session.client", "DEADLINES_SLACK", 1),
-    Bound("shard.divergence", "DOCUMENTS_COMPARED_MAX", 2, ("pump.inbox",)),
-    Bound("shard.intake", "FEW", 1),
+    Bound("shard.divergence", "DOCUMENTS_COMPARED_MAX", 2, ("core.inbox",)),
+    Bound("shard.request_tracker", "FEW", 1),
     Bound("shard.persistence.cache", "LOADED_BYTES_AT_ONCE", 1),
     Bound("shard.persistence.cache", "SAVED_AT_ONCE", 1),
     Bound("shard.persistence.cache", "SAVED_BYTES_AT_ONCE", 1),
-    Bound("shard.persistence.cache", "TOUCHED_AT_ONCE", 1, ("shard.intake", "shard.proposals.batcher")),
+    Bound("shard.persistence.cache", "TOUCHED_AT_ONCE", 1, ("shard.request_tracker", "shard.proposals.batcher")),
     Bound("shard.persistence.cache", "TOUCHED_MAX", 2),
     Bound("shard.persistence.cache", "WEIGHED_AT_ONCE", 1),
     Bound("shard.persistence.split_data", "CHANGED_FEW", 1),
     Bound("shard.persistence.split_data", "LOOKED_AT_MAX", 1),
     Bound("shard.persistence.split_data", "SLICE_BYTES", 1),
-    Bound("shard.persistence.walk", "AT_ONCE", 1),
+    Bound("shard.persistence.pending_work", "AT_ONCE", 1),
     Bound("shard.proposals.alarms", "FIRINGS_MAX", 1),
     Bound("shard.proposals.alarms", "FIRINGS_PER_DOCUMENT", 1),
     Bound("shard.proposals.alarms", "HEAP_MAX", 2),
@@ -122,9 +137,9 @@ BOUNDS: Final = (
     Bound("shard.proposals.batcher", "DECODED_AT_ONCE", 1),
     Bound("shard.proposals.batcher", "ENTRIES_AT_ONCE", 1),
     Bound("shard.proposals.batcher", "UPGRADED_BYTES_AT_ONCE", 1),
-    Bound("shard.proposals.forgetting", "ASKED_AT_ONCE", 1),
-    Bound("shard.proposals.forgetting", "ASKED_MAX", 1),
-    Bound("shard.proposals.links", "FOLLOWS_MAX", 3, ("pump.clients.document_streams",)),
+    Bound("shard.proposals.dedup_gc", "ASKED_AT_ONCE", 1),
+    Bound("shard.proposals.dedup_gc", "ASKED_MAX", 1),
+    Bound("shard.proposals.links", "FOLLOWS_MAX", 3, ("core.clients.document_streams",)),
     Bound("shard.proposals.links", "OPENED_AT_ONCE", 1),
     Bound("shard.proposals.links", "UPDATES_PER_ENTRY", 1),
     Bound("shard.proposals.outbox_relay", "ASKED_MAX", 1),
@@ -136,7 +151,7 @@ BOUNDS: Final = (
     Bound("shard.reads.presence", "GONE_MAX", 1),
     Bound("shard.reads.reader", "LIST_BYTES_MAX", 1),
     Bound("shard.reads.reader", "LIST_ROWS_MAX", 2),
-    Bound("shard.reads.reader", "READS_AT_ONCE", 1, ("shard.intake",)),
+    Bound("shard.reads.reader", "READS_AT_ONCE", 1, ("shard.request_tracker",)),
     Bound("shard.reads.subscribers", "SUBSCRIBERS_AT_ONCE", 1),
     Bound("shard.reads.totals", "OUTDATED_MAX", 2),
     Bound("shard.reads.totals", "UPGRADED_AT_ONCE", 1),
@@ -151,7 +166,7 @@ def draw_bounds(streams: Streams) -> tuple[Bound, ...]:
     """Draw the tiny bounds of a seed. Each has a stream of its own, so a new one changes no other."""
     if streams.named("small bounds/whether").random() >= SHARE:
         return ()
-    return tuple(bound for bound in BOUNDS if streams.named(f"small bounds/{bound.place}.{bound.name}").random() < TINY)
+    return tuple(bound for bound in BOUNDS if streams.named(f"small bounds/{bound.stream}").random() < TINY)
 
 
 @contextmanager

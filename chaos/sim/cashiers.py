@@ -376,7 +376,7 @@ class _WorkBackend(_Backend):
 
     @property
     def parts(self) -> list[int]:  # type: ignore[override]
-        return [each.shard for each in self._node.pump.router.map.shards if each.shard != SYSTEM_SHARD]
+        return [each.shard for each in self._node.core.router.map.shards if each.shard != SYSTEM_SHARD]
 
     def open(self, deliver: Deliver, principal: str = "") -> _PartStream:
         def delivered(batch: list[Reply | Delta]) -> None:

@@ -159,7 +159,7 @@ class _Club:
             raise Violation("counted work", f"no replica has run all commands of {SPACE}/{KEY}")
         node, _ = max(self._witnesses(applied), key=lambda witness: witness[1].serves)
         context = SimpleNamespace(
-            pump=node.pump,
+            core=node.core,
             engine=node.disk,
             code=SimpleNamespace(run_long=_run_long),
             histories=EpochsRead(),
@@ -196,7 +196,7 @@ class _Club:
         ]
 
     def _replicas(self) -> list[tuple[SimulatedNode, ShardReplica]]:
-        held = [(node, node.pump.replicas.get(self._shard)) for node in self._world.running()]
+        held = [(node, node.core.replicas.get(self._shard)) for node in self._world.running()]
         return [(node, replica) for node, replica in held if replica is not None]
 
     # -- asking ------------------------------------------------------------------------------------------------------

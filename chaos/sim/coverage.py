@@ -11,14 +11,14 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.history import Call
 from chaos.sim.buggify import SITES
 from chaos.sim.raft_coverage import PATHS
+from cluster.core import frames
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.pump import frames
 from cluster.raft.effects import LEADER
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Failure, Kind
 from cluster.shard.apply.shelving import SHELVES
-from cluster.shard.messages.turn import BundleReply, RaftLaneItem, SnapshotClose, SnapshotPull, SnapshotRequest
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.messages.ready import BundleReply, RaftLaneItem, SnapshotClose, SnapshotPull, SnapshotRequest
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
@@ -207,12 +207,12 @@ class Coverage(Checker):
 
     def died(self, node: SimulatedNode) -> None:
         """A process ends."""
-        if self.world.history.open and any(replica.leads for replica in node.pump.replicas.values()):
+        if self.world.history.open and any(replica.leads for replica in node.core.replicas.values()):
             self.world.marks["leader_deaths_with_traffic"] += 1
 
     def turned(self, node: SimulatedNode) -> None:
         leases = node.world.scenario.limits.lease_reads
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             state = replica.raft._state
             leads = state.role is LEADER
             glance = (
@@ -236,8 +236,8 @@ class Coverage(Checker):
                 self._look_for_lease(node, shard, replica)
 
         held = self._held.get(node.name, frozenset())
-        if len(held) != len(node.pump.replicas) or held != node.pump.replicas.keys():
-            now = frozenset(node.pump.replicas)
+        if len(held) != len(node.core.replicas) or held != node.core.replicas.keys():
+            now = frozenset(node.core.replicas)
             if held and now - held:
                 self.world.marks["replicas_born"] += 1
             if held - now:
@@ -320,7 +320,7 @@ class Coverage(Checker):
                 self.world.marks["transfers_resumed"] += 1
             self._pulled.add(transfer)
 
-    def entry_committed(self, commands: list[Command]) -> None:
+    def entry_committed(self, commands: list[LogCommand]) -> None:
         for command in commands:
             if command.kind in SHELVES:
                 shelved = command.kind == CommandKind.SHELVE

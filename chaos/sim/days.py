@@ -31,12 +31,12 @@ from chaos.sim.randomness import Streams
 from chaos.sim.secrets import SimulatedSecrets
 from chaos.sim.workload import Work
 from cluster.config import InitialNode
+from cluster.core import node_metadata
 from cluster.errors import ClusterError
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import as_initial_nodes
 from cluster.placement.plan import Cause
 from cluster.placement.rules import PlacementRules
-from cluster.pump import node_metadata
 from cluster.session.operations import Kind
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import Nodes, Standing
@@ -431,7 +431,7 @@ class StoryRunner(Observer):
     async def _until_logs_differ(self) -> None:
         """Wait a little for a moment at which only one follower has the last entry of the steady load. Only it can win then."""
         shard = self.world.splits.shard_map.shard_of(*STEADY)
-        replicas = [node.pump.replicas[shard] for node in self.world.running()]
+        replicas = [node.core.replicas[shard] for node in self.world.running()]
         for _ in range(GLANCES):
             if len({replica.raft.last_index for replica in replicas if not replica.leads}) > 1:
                 return
@@ -439,14 +439,14 @@ class StoryRunner(Observer):
 
     def _can_be_missed(self, name: NodeId) -> bool:
         """Whether the others have a quorum without this node, and it has their log, but perhaps not applied it."""
-        held = [replica for node in self.world.running() for replica in node.pump.replicas.values()]
+        held = [replica for node in self.world.running() for replica in node.core.replicas.values()]
         committed = {replica.id: max(each.raft.commit_index for each in held if each.id == replica.id) for replica in held}
         return self._is_safe_without([name]) and all(replica.raft.last_index >= committed[replica.id] for replica in held)
 
     def _steady_leader(self) -> NodeId | None:
         """The node that leads the document of the steady load."""
         shard = self.world.splits.shard_map.shard_of(*STEADY)
-        return next((node.name for node in self.world.running() if node.pump.replicas[shard].serves), None)
+        return next((node.name for node in self.world.running() if node.core.replicas[shard].serves), None)
 
     def _check_waits(self) -> None:
         """Each write of the steady load has its answer, and soon. Its outcome is never unknown."""
@@ -467,7 +467,7 @@ class StoryRunner(Observer):
                     for other in self.world.first_names
                     if node.membership is not None and node.membership.holds_dead(other)
                 ]
-                plan = node.pump.placement.controller.plan
+                plan = node.core.placement.controller.plan
                 orders = [str(order) for order in (plan.orders if plan is not None else ()) if order.cause <= Cause.DEAD]
                 if dead or orders:
                     raise Violation("days", f"everybody is well, and {node.name} holds {dead} dead and orders {orders}")
@@ -519,13 +519,13 @@ class StoryRunner(Observer):
     # -- secrets -----------------------------------------------------------------------------------------------------
 
     def _believes(self, node: NodeId, other: NodeId) -> bool:
-        access = self.world.nodes[node].pump.directory.decisions.access
+        access = self.world.nodes[node].core.directory.metadata.access
         return self._secrets[node].believes(self._secrets[other], access)
 
     def _know_keys(self) -> bool:
         """Whether all nodes run, and know the keys of all."""
         nodes = [node for node in self.world.nodes.values() if not node.lost]
-        return all(node.up and len(node.pump.directory.decisions.access.nodes) == len(nodes) for node in nodes)
+        return all(node.up and len(node.core.directory.metadata.access.nodes) == len(nodes) for node in nodes)
 
     def _share_secrets(self) -> bool:
         """Whether all nodes run and have the same secrets."""
@@ -550,7 +550,7 @@ class StoryRunner(Observer):
         store = world.streams.named(f"node/{stolen}/thief").randbytes(node_metadata.STORE_BYTES)
         while True:
             await asyncio.sleep(LOOK_S)
-            for name, directory in ((stolen, node.pump.liveness.store_id), (NodeId("thief"), store)):
+            for name, directory in ((stolen, node.core.liveness.store_id), (NodeId("thief"), store)):
                 for other in [each for each in world.running() if each.name != stolen]:
                     config, own = config_of(name, "a"), replace(copy, node=name)
                     with contextlib.suppress(ClusterError):  # it is refused
@@ -559,7 +559,7 @@ class StoryRunner(Observer):
 
     def _removed(self, name: NodeId) -> bool:
         """Whether every running node knows that this one was removed."""
-        found = [registry.find(node.pump.directory.decisions.nodes, name) for node in self.world.running() if not node.lost]
+        found = [registry.find(node.core.directory.metadata.nodes, name) for node in self.world.running() if not node.lost]
         return bool(found) and all(each is not None and each.standing is Standing.REMOVED for each in found)
 
     async def _kill(self, names: list[NodeId], *, for_good: bool) -> None:
@@ -581,15 +581,15 @@ class StoryRunner(Observer):
         nodes = [node for node in self.world.nodes.values() if not node.lost]
         if not all(node.up for node in nodes):
             return False
-        known = [replica.raft.configuration for node in nodes for replica in node.pump.replicas.values()]
+        known = [replica.raft.configuration for node in nodes for replica in node.core.replicas.values()]
         return all(is_quorum({replica for replica, node in each.places if node not in names}, each) for each in known)
 
     def _is_healthy(self) -> bool:
         """Whether a rolling restart may go on: all nodes are connected, and all replicas have nearly caught up."""
         nodes = [node for node in self.world.nodes.values() if not node.lost]
-        if not all(node.answers and len(node.pump.connected) >= len(nodes) - 1 for node in nodes):
+        if not all(node.answers and len(node.core.connected) >= len(nodes) - 1 for node in nodes):
             return False
-        held = [replica for node in nodes for replica in node.pump.replicas.values()]
+        held = [replica for node in nodes for replica in node.core.replicas.values()]
         led = {replica.id: replica.raft.commit_index for replica in held if replica.serves}
         return all(replica.applied + LAG_MAX >= led.get(replica.id, FIRST_NUMBER) for replica in held)
 

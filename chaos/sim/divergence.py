@@ -39,18 +39,18 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import leaky
 from chaos.sim.faults import Divergence
+from cluster.core.divergence.detector import ANSWER_MS
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings
 from cluster.errors import CodeMissing, StorageDamaged
 from cluster.ids import NodeId, Position, ShardId
 from cluster.node.divergence_hook import LeakingLoader
-from cluster.pump.divergence.detector import ANSWER_MS
 from cluster.session.operations import Consistency, Kind, Operation, Reply
 from cluster.shard.apply.thaws import order_of, record_of
 from cluster.shard.messages.divergence import Divergence as Report
 from cluster.shard.messages.divergence import Remedy
-from cluster.shard.model.entries import RULES, Command, CommandKind
+from cluster.shard.model.entries import RULES, CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -226,22 +226,22 @@ class Divergences(Checker):
         for place in range(NOTES_AFTER_THAW):
             self.world.after(PAUSE_MS * place, "call", self._note, key, "nothing")
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Before a command runs: note a wrong value that its handler will see, and check a thaw."""
         if command.space != SPACE or self.world.scenario.authored is not None:
             return
-        live = node.pump.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
+        live = node.core.replicas[shard].cache.get(command.space, command.key)  # type: ignore[index]
         if command.kind == CommandKind.THAW:
             self._check_thaw(command, live.epoch, (shard, index, offset))
         elif command.kind == CommandKind.HEAL:
             self.world.marks["heals"] += 1
         elif node.name in self.leaking and MARKER.encode() in command.payload:
             self._wrong.setdefault((command.key, live.epoch), set()).add(node.name)
-            report = node.pump.divergences.reports.open.get((ShardId(shard), (SPACE, command.key)))
+            report = node.core.divergences.reports.open.get((ShardId(shard), (SPACE, command.key)))
             if report is not None and node.name in report.right:
                 self._again.add((command.key, live.epoch))
 
-    def _check_thaw(self, command: Command, epoch: int, where: tuple[int, int, int]) -> None:
+    def _check_thaw(self, command: LogCommand, epoch: int, where: tuple[int, int, int]) -> None:
         order = order_of(command.payload)
         name = f"{SPACE}/{command.key}"
         if order.epoch <= epoch:
@@ -267,7 +267,7 @@ class Divergences(Checker):
         """Commands without an answer, reports that are not settled, and replicas that differ."""
         found = [f"{self._in_flight} commands to {SPACE} are unanswered"] if self._in_flight else []
         for node in self.world.running() if not self.world.avoided else ():
-            opened = node.pump.divergences.reports.open.values()
+            opened = node.core.divergences.reports.open.values()
             # A report stays open while a lost node cannot confirm it. But the other nodes must reach a decision.
             due = [report for report in opened if report.remedy is Remedy.WAITING or not self._a_node_is_lost]
             found += [f"{node.name} holds open: {report.told()}" for report in due]
@@ -293,13 +293,13 @@ class Divergences(Checker):
         """After a turn: if a document has just frozen, find out which voter could not testify."""
         if not self._injected:
             return
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             self._note_copy(node.name, shard, replica)
         now_ms = self.world.now_ms
         if node is self.world.avoided or now_ms - self._turned_ms.get(node.name, 0.0) > ANSWER_MS:
             self._back_ms[node.name] = now_ms
         self._turned_ms[node.name] = now_ms
-        for report in node.pump.divergences.reports.all():
+        for report in node.core.divergences.reports.all():
             if report.space == SPACE and report.right:
                 self._positions[report.key].outvoted.add(report.epoch)
                 if report.remedy is Remedy.HEALED:
@@ -322,9 +322,9 @@ class Divergences(Checker):
 
     def _may_freeze(self, leader: SimulatedNode, report: Report) -> bool:
         """Whether there was a good reason to freeze, just after the decision. leader: the node that decided."""
-        if report.right and not RULES[leader.pump.directory.semantics].heals:
+        if report.right and not RULES[leader.core.directory.semantics].heals:
             return True
-        replica = leader.pump.replicas[report.shard]
+        replica = leader.core.replicas[report.shard]
         nodes = dict(replica.raft.configuration.places)
         voters = [nodes[voter] for voter in replica.raft.configuration.voters]
         thawed = max((epoch for epoch in self._thaws.get(report.key, ()) if epoch <= report.epoch), default=0)
@@ -341,12 +341,12 @@ class Divergences(Checker):
 
     def _cannot_testify(self, leader: SimulatedNode, node: SimulatedNode, led: ShardReplica) -> bool:
         """Whether a voter has no valid answer: it is or was away, is unhealthy, holds a copied state or needs a snapshot."""
-        replica = node.pump.replicas.get(led.id) if node.up else None
+        replica = node.core.replicas.get(led.id) if node.up else None
         if replica is not None and replica.cache.copied_through:
             return True  # it repeats the state of a leader that may be wrong
         if node is leader:
             return False
-        if node not in self.world.running() or node.name not in leader.pump.connected:
+        if node not in self.world.running() or node.name not in leader.core.connected:
             return True
         if replica is None or not replica.health.may_compare or replica.applied < led.log.snapshot.index:
             return True
@@ -360,7 +360,7 @@ class Divergences(Checker):
     def _records(self, name: Name) -> dict[bytes, list[str]]:
         records: dict[bytes, list[str]] = {}
         for node in self.world.running():
-            replica = node.pump.replicas.get(node.pump.router.shard_of(*name))
+            replica = node.core.replicas.get(node.core.router.shard_of(*name))
             try:
                 if replica is not None:
                     records.setdefault(replica.cache.get(*name).record(), []).append(str(node.name))
@@ -371,7 +371,7 @@ class Divergences(Checker):
     def finished(self) -> None:
         """No acknowledged command is lost or repeated, and no document is frozen without a reason."""
         for node in self.world.running():
-            for report in node.pump.divergences.reports.all():
+            for report in node.core.divergences.reports.all():
                 self.world.marks["divergences_found"] += 1
                 if not self.differs(report.name, report.epoch):
                     raise Violation("divergence", f"a document that nothing was done to diverged: {report.told()}")
@@ -388,7 +388,7 @@ class Divergences(Checker):
         start = self._thaws[key][epoch][1] if epoch else []
         acked = {number for number, acked_in in self._acked[key].items() if acked_in >= epoch}
         for node in self.world.running():
-            replica = node.pump.replicas.get(node.pump.router.shard_of(SPACE, key))
+            replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
             if replica is None or not replica.serves:
                 continue
             live = replica.cache.get(SPACE, key)

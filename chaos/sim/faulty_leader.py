@@ -82,7 +82,7 @@ def _dispensable_leader(world: World) -> SimulatedNode | None:
     if any(node.lost or not node.up or node.wiped for node in world.nodes.values()) or world.divergences.unfinished():
         return None
     for node in world.running():
-        if SICK_SHARD in node.pump.replicas and node.pump.replicas[SICK_SHARD].leads:
+        if SICK_SHARD in node.core.replicas and node.core.replicas[SICK_SHARD].leads:
             others = [other for other in world.running() if other is not node]
             whole = all(keeps_state(each.shard, others) for each in world.splits.shard_map.shards)
             return node if whole else None
@@ -99,7 +99,7 @@ def keeps_state(shard: ShardId, nodes: list[SimulatedNode]) -> bool:
     healthy = []
     floor = 0
     for node in nodes:
-        replica = node.pump.replicas.get(shard)
+        replica = node.core.replicas.get(shard)
         if replica is None or not replica.raft.configuration.voters:  # it still waits for its state
             continue
         if not replica.health.may_lead:

@@ -25,7 +25,7 @@ def elect_on_full_disks(world: World) -> None:
         node.wake()
     world.run_until(world.now_ms + NOTICED_MS)
     for node in nodes:
-        if node.up and SICK_SHARD in node.pump.replicas and node.pump.replicas[SICK_SHARD].leads:
+        if node.up and SICK_SHARD in node.core.replicas and node.core.replicas[SICK_SHARD].leads:
             world.marks["leaders_lost_on_full_disks"] += 1
             node.kill(1.0)
             node.restart()
@@ -38,6 +38,6 @@ def elect_on_full_disks(world: World) -> None:
 
 def _without_reads(world: World, shards: list[ShardId]) -> list[ShardId]:
     """The shards without a leader that has committed an entry of its term."""
-    replicas = [replica for node in world.running() for replica in node.pump.replicas.values()]
+    replicas = [replica for node in world.running() for replica in node.core.replicas.values()]
     reading = {each.id for each in replicas if each.serves and each.raft.term_of(each.raft.commit_index) == each.raft.term}
     return [shard for shard in shards if shard not in reading]

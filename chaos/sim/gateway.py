@@ -21,7 +21,7 @@ from cluster.errors import ClusterError
 from cluster.gateway.backend import Deliver, Follow
 from cluster.gateway.identity import Caller
 from cluster.gateway.limits import Limits
-from cluster.gateway.session import Session, Surroundings
+from cluster.gateway.session import Dependencies, Session
 from cluster.ids import Principal
 from cluster.session.client_events import Frame
 from cluster.session.operations import Delta, Operation, Reply
@@ -129,7 +129,7 @@ class SessionStream(Stream):
         session = kept or Session(_Backend(self.node), LIMITS, Caller(self._principal), lambda: ANY_TIME_MS)
         self._session: Session | None = session
         first = encode_frame(Frame(name, [], []))
-        self._inside(lambda session: session.open(first, Surroundings(), lambda: self._write(session), self._failed))
+        self._inside(lambda session: session.open(first, Dependencies(), lambda: self._write(session), self._failed))
         if self.resumes:
             left = session.left
             self._world.after(GRACE_MS, "call", self._inside, lambda session: session.end_left(left))

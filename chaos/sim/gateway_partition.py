@@ -94,8 +94,8 @@ def _pair(world: World) -> tuple[SimulatedNode, SimulatedNode] | None:
     nodes = world.running()
     if len(nodes) < len(world.nodes) or any(node.lost for node in nodes):
         return None
-    shard = nodes[0].pump.router.shard_of(*NAME)
-    leaders = [node for node in nodes if shard in node.pump.replicas and node.pump.replicas[shard].serves]
+    shard = nodes[0].core.router.shard_of(*NAME)
+    leaders = [node for node in nodes if shard in node.core.replicas and node.core.replicas[shard].serves]
     if len(leaders) != 1:
         return None
     return leaders[0], world.streams.named("parting").choice([node for node in nodes if node is not leaders[0]])

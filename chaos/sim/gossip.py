@@ -85,7 +85,7 @@ class SimulatedGossip:
 
     def turned(self) -> None:
         """Called after each turn: report new and lost connections to the core."""
-        connected = self._node.pump.connected
+        connected = self._node.core.connected
         if len(connected) != len(self._connected) or connected != self._connected:
             changed, self._connected = self._connected ^ connected, frozenset(connected)
             for node in sorted(changed):
@@ -94,8 +94,8 @@ class SimulatedGossip:
     def _report_path(self, node: NodeId) -> None:
         generation = self._node.generations_met.get(node)
         if generation is not None:
-            heard_ago_ms = self._node.clock_ms - self._node.pump.liveness.heard_ms(node)
-            works = node in self._node.pump.connected and heard_ago_ms < DATA_PATH_FRESH_MS
+            heard_ago_ms = self._node.clock_ms - self._node.core.liveness.heard_ms(node)
+            works = node in self._node.core.connected and heard_ago_ms < DATA_PATH_FRESH_MS
             self.step(DataPath(node, generation, works))
 
     def step(self, event: Event) -> None:

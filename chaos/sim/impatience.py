@@ -44,7 +44,7 @@ class Impatience(Observer):
         """For each life of a gateway: when it tries the last watch again that was looked at."""
 
     def turned(self, node: SimulatedNode) -> None:
-        waiting = node.pump.streams._failover._queue
+        waiting = node.core.streams._failover._queue
         if not waiting or self.world.now_ms > self.world.began_ms + SAFETY_MS:
             return
         life = (node.name, node.generation)

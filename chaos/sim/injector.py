@@ -116,7 +116,7 @@ class Injector:
         leaders = [
             node
             for node in self._world.nodes.values()
-            if node.up and ShardId(fault.shard) in node.pump.replicas and node.pump.replicas[ShardId(fault.shard)].leads
+            if node.up and ShardId(fault.shard) in node.core.replicas and node.core.replicas[ShardId(fault.shard)].leads
         ]
         if not leaders:
             return
@@ -250,7 +250,7 @@ class Injector:
         others = [other.disk for other in self._world.nodes.values() if other is not node and not other.gone]
         return [
             code
-            for code in sorted(node.pump.directory.codes)
+            for code in sorted(node.core.directory.codes)
             if (body := node.disk.peek(Family.BUNDLES, code)) is not None
             and bundle_hash(body) == code  # not a list of parts, which others may have without the parts
             and sum(disk.durable(Family.BUNDLES, code) == body for disk in others) >= 2
@@ -278,7 +278,7 @@ class Injector:
             if self._world.streams.named("faults/slower documents").random() < SLOWED:
                 self._world.note("slows", "documents", str(SLOW))
                 for each in self._world.running():
-                    each.pump.slow_documents(SLOW)
+                    each.core.slow_documents(SLOW)
             return
         network = self._world.network
         if isinstance(fault, faults.LeaderCrash | faults.LeaderCut | faults.LeaderSlow):

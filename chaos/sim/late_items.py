@@ -1,6 +1,7 @@
 """Brings messages between documents again, late, as a slow node or a replaced leader would.
 
-Some come as copies of what was sent. Others are brought by the real `Courier`, which knows nothing of what has happened to the
+Some come as copies of what was sent. Others are brought by the real `DeliveryStateMachine`, which knows nothing of what has
+happened to the
 item since. `chaos.checkers.sends` notices if one runs again.
 """
 
@@ -19,8 +20,8 @@ from cluster.documents.handlers.outbox import decode_delivery
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.items import HEARD_CHANNEL, WAITS_CHANNEL, Question, decode_memory, encode
 from cluster.shard.model.causes import NO_CAUSE
-from cluster.shard.model.entries import Command, CommandKind, is_document, principal_of, sender_in
-from cluster.shard.proposals.courier import Act, Courier
+from cluster.shard.model.entries import CommandKind, LogCommand, is_document, principal_of, sender_in
+from cluster.shard.proposals.delivery import Act, DeliveryStateMachine
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -38,7 +39,7 @@ class LateItems(Observer):
         self._source = world.streams.named("late items")
         self._waiting = 0
 
-    def entry_committed(self, commands: list[Command]) -> None:
+    def entry_committed(self, commands: list[LogCommand]) -> None:
         for command in commands:
             creates = command.kind == CommandKind.CREATE and is_document(command.principal)
             if not (creates or command.kind == CommandKind.DELIVER) or self.world.now_ms > self.world.safety_ms(SAFETY_MS):
@@ -52,37 +53,37 @@ class LateItems(Observer):
         """Messages without an answer."""
         return [f"{self._waiting} late messages between documents are unanswered"] if self._waiting else []
 
-    def _begin(self, again: Callable[[Command], None], command: Command) -> None:
+    def _begin(self, again: Callable[[LogCommand], None], command: LogCommand) -> None:
         self._waiting -= 1
         again(command)
 
-    def _create(self, command: Command) -> None:
+    def _create(self, command: LogCommand) -> None:
         self._ask(Kind.CREATE, f"{command.space}/{command.key}", command.principal, "", b"{}")
 
-    def _deliver(self, command: Command) -> None:
+    def _deliver(self, command: LogCommand) -> None:
         self._ask(Kind.DELIVER, f"{command.space}/{command.key}", command.principal, "", command.payload)
 
-    def _bring(self, command: Command) -> None:
+    def _bring(self, command: LogCommand) -> None:
         """Do what a leader does that finds the item in its state."""
-        courier, target, sender = Courier(), f"{command.space}/{command.key}", sender_in(command.principal)
+        machine, target, sender = DeliveryStateMachine(), f"{command.space}/{command.key}", sender_in(command.principal)
         delivery = decode_delivery(command.payload)
 
         def go_on(act: Act) -> None:
             if act is Act.CONFIRM:
                 question = encode(Question(delivery.item))
                 self._ask(Kind.READ, sender, principal_of(sender), WAITS_CHANNEL, question, confirmed)
-            elif act is Act.DELIVER and courier.fence is not None:
-                again = msgspec.structs.replace(delivery, fence=courier.fence)
+            elif act is Act.DELIVER and machine.fence is not None:
+                again = msgspec.structs.replace(delivery, fence=machine.fence)
                 self._deliver(msgspec.structs.replace(command, payload=msgspec.json.encode(again)))
 
         def told(reply: Reply) -> None:
-            go_on(courier.told(decode_memory(reply.payload)))
+            go_on(machine.told(decode_memory(reply.payload)))
 
         def confirmed(reply: Reply) -> None:
             if reply.payload == b"true":
-                go_on(courier.confirmed())
+                go_on(machine.confirmed())
 
-        first = courier.begin(delivery.item, cut=False, creates=False)
+        first = machine.begin(delivery.item, cut=False, creates=False)
         assert first is Act.GLANCE, "it knows no fence"
         self._ask(Kind.READ, target, command.principal, HEARD_CHANNEL, b"", told)
 

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.violation import Violation
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.assembly import open_core
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import NodeId, ShardId
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.assembly import open_pump
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.model.entries import TIME_PRINCIPAL, Command
-from cluster.simulate.driver import PumpDriver
+from cluster.shard.model.entries import TIME_PRINCIPAL, LogCommand
+from cluster.simulate.driver import CoreDriver
 from cluster.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ TURNS_MAX = 3_000
 
 
 class LoneNode:
-    """engine: its disk. generation: see `PumpSurroundings`. lost: the other nodes of its cluster. A node of a new cluster has
+    """engine: its disk. generation: see `CoreDependencies`. lost: the other nodes of its cluster. A node of a new cluster has
     none. It reads the archive of the run, and ships nothing there.
     """
 
@@ -40,7 +40,7 @@ class LoneNode:
         self.engine = engine
         self._world = world
         source = world.streams.named(f"alone/{name}")
-        usual = next(iter(world.nodes.values())).surroundings()
+        usual = next(iter(world.nodes.values())).dependencies()
         around = replace(
             usual,
             node=name,
@@ -55,13 +55,13 @@ class LoneNode:
             entropy=source.randbytes,
             random=source,
             cluster_id=usual.cluster_id if lost else b"restored",
-            pump=usual.pump if lost else replace(usual.pump, archive=ArchiveConfig()),
+            core=usual.core if lost else replace(usual.core, archive=ArchiveConfig()),
         )
         self._takes = bool(lost)
-        self.pump = open_pump(around)
+        self.core = open_core(around)
         wall_ms = world.true_wall_ms
-        self.driver: PumpDriver = PumpDriver(
-            self.pump,
+        self.driver: CoreDriver = CoreDriver(
+            self.core,
             engine,
             now_ms=lambda: self.now_ms,
             wall_ms=lambda: wall_ms + int(self.now_ms),
@@ -99,14 +99,14 @@ class LoneNode:
     def turn(self) -> None:
         """Take one turn."""
         self.driver.turn()
-        if self.pump.archiver is not None:
-            released = [each for each in self.pump.replicas.values() if each.archive is not None and each.archive.released]
+        if self.core.archiver is not None:
+            released = [each for each in self.core.replicas.values() if each.archive is not None and each.archive.released]
             self.given_up.update([each.id for each in released if each.raft.configuration.recovered])
-            self._world.archiving.store_at_once(self.pump.archiver, self.now_ms, takes=self._takes)
+            self._world.archiving.store_at_once(self.core.archiver, self.now_ms, takes=self._takes)
 
     def serves(self, shard: ShardId) -> bool:
         """Whether a shard is served here, with everything in its log."""
-        replica = self.pump.replicas.get(shard)
+        replica = self.core.replicas.get(shard)
         return replica is not None and replica.serves and replica.applied == replica.raft.last_index
 
     def has_shipped(self, shard: ShardId) -> bool:
@@ -114,7 +114,7 @@ class LoneNode:
 
         Where log was given up, that takes a base behind the gap. Other shards must be restorable without a new base.
         """
-        replica = self.pump.replicas[shard]
+        replica = self.core.replicas[shard]
         if not self.serves(shard) or replica.archive is None:
             return False
         archived = replica.archive.archived
@@ -122,7 +122,7 @@ class LoneNode:
 
     # -- RunningMarker -----------------------------------------------------------------------------------------------
 
-    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+    def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Count alarms. No checker looks at the other commands that run here."""
         self.rung += command.principal == TIME_PRINCIPAL
 

@@ -19,6 +19,7 @@ from chaos.sim.gossip import SimulatedGossip
 from chaos.sim.secrets import SimulatedSecrets, key_of
 from cluster.access import NodeAccess
 from cluster.config import InitialNode, NodeConfig
+from cluster.core import node_metadata
 from cluster.errors import ClusterError, Unavailable
 from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
@@ -37,9 +38,8 @@ from cluster.node.membership.bootstrap import (
 from cluster.node.membership.join_server import JoinServer
 from cluster.node.membership.membership import Membership
 from cluster.node.system_document import SystemDocumentClient
-from cluster.pump import node_metadata
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shardmap.nodes import Nodes
 
 if TYPE_CHECKING:
@@ -82,18 +82,18 @@ class SimulatedMembership:
         self._node = node
         self._world = node.world
         self._zone = zone
-        self.pump = pump = node.pump
+        self.core = core = node.core
         self.loop = SimulatedLoop(node.world, node.run)
         self.secrets = secrets
         self.gossip = SimulatedGossip(node, listed(node.name), zone, CLUSTER.hex(), known, secrets)
-        pump.placement.controller.gossip_liveness = self.gossip.liveness
+        core.placement.controller.gossip_liveness = self.gossip.liveness
         keys = node.world.streams.named(f"node/{node.name}/keys")
-        self.system_document = system_document = SystemDocumentClient(pump, self.ask, keys.randbytes)
+        self.system_document = system_document = SystemDocumentClient(core, self.ask, keys.randbytes)
         self.members = members = Membership(
             config=config_of(node.name, zone),
-            pump=pump,
+            core=core,
             initial_nodes=known,
-            store=pump.liveness.store_id,
+            store=core.liveness.store_id,
             introduce=self._introduce,
             save_nodes=keep,
             transport=self,
@@ -105,15 +105,15 @@ class SimulatedMembership:
             access=NodeAccess(node.name, key_of(node.name)) if secrets is not None else None,
             secrets=secrets,
         )
-        self.join_server = JoinServer(CLUSTER, pump, system_document, lambda: node.wall_ms, secrets=secrets)
+        self.join_server = JoinServer(CLUSTER, core, system_document, lambda: node.wall_ms, secrets=secrets)
         self._followed_version = -1
         self.loop.begin(members.keep_registered(node.wake, lambda own: system_document.send("node", own)))
-        self.loop.begin(remove_empty_nodes(pump, system_document))
+        self.loop.begin(remove_empty_nodes(core, system_document))
         self.loop.begin(keep_drained(node, lambda: members.drained, lambda: members.nodes_not_to_lead, lambda: node.clock_ms))
 
     def turned(self) -> None:
         """Called after each turn, as by the loop of a real node."""
-        version = self.pump.directory.decisions.version
+        version = self.core.directory.metadata.version
         if version != self._followed_version:
             self._followed_version = version
             self.members.follow()
@@ -129,7 +129,7 @@ class SimulatedMembership:
         """Ask this node to decommission another one. Returns why that is not possible, or an empty string."""
         try:
             request = {"node_id": name, "standing": "NODE_STANDING_DECOMMISSIONING", "dry_run": False}
-            row = await change_standing(self.pump, self.members.node_statuses(), self.system_document, request)
+            row = await change_standing(self.core, self.members.node_statuses(), self.system_document, request)
         except ClusterError as error:
             return error.message
         return "; ".join(blocker["why"] for blocker in row["blockers"])
@@ -137,7 +137,7 @@ class SimulatedMembership:
     async def replace_secrets(self, distrusted: str = "") -> str:
         """Ask this node to replace the secrets. distrusted: a node that was stolen. Returns why that is not possible."""
         context = SimpleNamespace(
-            pump=self.pump, system_document=self.system_document, security=SimpleNamespace(secrets=self.secrets)
+            core=self.core, system_document=self.system_document, security=SimpleNamespace(secrets=self.secrets)
         )
         request = {"stolen": bool(distrusted), "distrusted": distrusted, "reason": ""}
         try:
@@ -148,9 +148,9 @@ class SimulatedMembership:
 
     async def stop(self) -> None:
         """Do what `moot node stop` does before the process ends: transfer leadership away and write everything."""
-        node, turn = self._node, Turn()
+        node, turn = self._node, ReadyBuilder()
         await transfer_all(node, self.members.nodes_not_to_lead, lambda: node.clock_ms)
-        for replica in self.pump.replicas.values():
+        for replica in self.core.replicas.values():
             if not replica.health.damaged:
                 replica.save_all(turn)
         with contextlib.suppress(ClusterError):  # the process ends anyway if the disk fails
@@ -182,7 +182,7 @@ class SimulatedMembership:
         try:
             own = msgspec.structs.replace(operation)
             if node is not None:
-                self._node.ask(lambda pump, now_ms: pump.streams.submit_to_node(stream, node, own, now_ms))
+                self._node.ask(lambda core, now_ms: core.streams.submit_to_node(stream, node, own, now_ms))
             elif shard is not None:
                 self._node.submit_to(stream, shard, own)
             else:
@@ -192,7 +192,7 @@ class SimulatedMembership:
             self._node.close_stream(stream)
 
     async def _introduce(self, host: str, port: int) -> JoinAnswer:
-        store = self.pump.liveness.store_id
+        store = self.core.liveness.store_id
         config = config_of(self._node.name, self._zone)
         return await introduce(self._node, NodeId(host), config, CLUSTER, store, self.secrets)
 
@@ -246,4 +246,4 @@ async def join(
 
     answer = await ask_until_answered([(name, config.peer_port) for name in members], asked, source)
     node_metadata.begin_joined(node.disk, store, answer.encoded)
-    return as_initial_nodes(answer.decisions.nodes)
+    return as_initial_nodes(answer.metadata.nodes)

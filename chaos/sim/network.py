@@ -18,8 +18,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from chaos.sim.faults import Link, Unruly
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 
 DIAL_MS = (5.0, 60.0)
 """Time between two dials of a connection that is down."""

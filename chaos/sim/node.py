@@ -19,6 +19,10 @@ from chaos.sim.disk import Disk
 from chaos.sim.faults import Crash
 from chaos.sim.randomness import Streams
 from chaos.sim.slow_loader import SlowLoader
+from cluster.core.assembly import CoreDependencies, open_core
+from cluster.core.frames import pack_liveness
+from cluster.core.lanes import Lane
+from cluster.core.node_core import CoreConfig, NodeCore
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import (
     ClusterError,
@@ -31,18 +35,14 @@ from cluster.errors import (
     SyncFailed,
 )
 from cluster.ids import NodeId, ShardId
-from cluster.node.long_steps import LOOKS_PER_TIMEOUT
-from cluster.pump.assembly import PumpSurroundings, open_pump
-from cluster.pump.frames import pack_liveness
-from cluster.pump.lanes import Lane
-from cluster.pump.pump import Pump, PumpConfig
+from cluster.node.stall_heartbeats import LOOKS_PER_TIMEOUT
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.reads.connections import GRACE_MS
-from cluster.simulate.driver import APPLIED, APPLYING, Deliver, Point, PumpDriver
+from cluster.simulate.driver import APPLIED, APPLYING, CoreDriver, Deliver, Point
 from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ class SimulatedNode:
         self.spares_reserve = place % 2 == 1
         """Whether its reserve is half used up when it has no room."""
         self.wall_jump_ms = limits.skew_ms[place % limits.nodes]
-        self.pump: Pump
+        self.core: NodeCore
         self.freezing = 0
         """How often a process has been stopped, in all lives."""
         self.up = False
@@ -122,7 +122,7 @@ class SimulatedNode:
         self._scheduled = False
         self._timer = 0
         self._timer_due_ms = -1.0
-        self._driver: PumpDriver
+        self._driver: CoreDriver
         self._applying_ms = 0.0
         self._working_ms = 0.0
         """How long the handlers of this turn take, where they take time."""
@@ -147,7 +147,7 @@ class SimulatedNode:
         self._base_ms += self.world.now_ms * (self._rate - slewed)
         self._rate = slewed
 
-    def _pump_clock(self) -> float:
+    def _core_clock(self) -> float:
         """The clock that the pump reads during a turn. Each reading moves it, as the work since the last reading would."""
         if not self.up:
             return self.clock_ms
@@ -183,12 +183,12 @@ class SimulatedNode:
         try:
             if self.disk.torn:
                 raise StorageDamaged(self.disk.torn)
-            self.pump = open_pump(self.surroundings())
+            self.core = open_core(self.dependencies())
         except ClusterError as error:
             self.die(error)
             return
-        self._driver = PumpDriver(
-            self.pump,
+        self._driver = CoreDriver(
+            self.core,
             self.disk,
             now_ms=lambda: self.clock_ms,
             wall_ms=lambda: self.wall_ms,
@@ -197,19 +197,19 @@ class SimulatedNode:
             passed=self._passed,
         )
         nodes = self.world.nodes
-        self.pump.placement.controller.full_nodes = lambda: [
+        self.core.placement.controller.full_nodes = lambda: [
             name for name, node in nodes.items() if node.storage_full or node.no_room
         ]
         self.up = True
         self.world.booted(self)
         self.wake()
 
-    def surroundings(self) -> PumpSurroundings:
+    def dependencies(self) -> CoreDependencies:
         """What the next process of this node gets."""
         limits = self.world.scenario.limits
         election, archive = limits.election_timeout_ms, self.world.scenario.archive
         grace_ms = Streams(self.world.scenario.seed).named("lobby/grace").choice((150, 800, GRACE_MS))  # equal at every boot
-        return PumpSurroundings(
+        return CoreDependencies(
             node=self.name,
             engine=self.disk,
             generation=self.generation,
@@ -220,7 +220,7 @@ class SimulatedNode:
             loader=self.code,
             marker=self,
             on_failure=self._handler_failed,
-            clock=self._pump_clock,
+            clock=self._core_clock,
             entropy=self._entropy.randbytes,
             random=self._random,
             cache_bytes_max=limits.cache_bytes_max,
@@ -239,7 +239,7 @@ class SimulatedNode:
                 lease_drift_ms=limits.lease_drift_ms,
                 invariants_checked=limits.invariants_checked,
             ),
-            pump=PumpConfig(
+            core=CoreConfig(
                 limits.heartbeat_ms,
                 election,
                 snapshot_bytes_per_second=limits.snapshot_bytes_per_second,
@@ -247,7 +247,7 @@ class SimulatedNode:
                 placement=self.world.scenario.rules,
                 archive=archive.config if archive is not None else None,
                 uploads_kept_ms=UPLOADS_KEPT_MS,
-                log_kept_ms=LOG_KEPT_MS if self.world.scenario.erasures else PumpConfig().log_kept_ms,
+                log_kept_ms=LOG_KEPT_MS if self.world.scenario.erasures else CoreConfig().log_kept_ms,
                 history_ms=self.world.scenario.history_ms,
             ),
             compaction=CompactionConfig(limits.every_entries, limits.kept_entries, limits.lagging_entries),
@@ -310,7 +310,8 @@ class SimulatedNode:
             self.wake()
 
     def begin_long_step(self) -> None:
-        """Handle nothing until `end_long_step`, and repeat the last round of heartbeats, as `cluster.node.long_steps` does."""
+        """Handle nothing until `end_long_step`, and repeat the last round of heartbeats, as `cluster.node.stall_heartbeats`
+        does."""
         self._long_step_ms = self.clock_ms
         self.freeze()
         self._repeat_heartbeats(self.lives, self._long_step_ms)
@@ -318,7 +319,7 @@ class SimulatedNode:
     def _repeat_heartbeats(self, life: int, began_ms: float) -> None:
         if life != self.lives or self._long_step_ms != began_ms:
             return
-        liveness = self.pump.liveness
+        liveness = self.core.liveness
         in_step = self._freezes == 1 and self.clock_ms - began_ms <= liveness.standstill_ms_max
         if in_step and liveness.repeatable is not None:
             frame = pack_liveness([liveness.repeatable.beat])
@@ -331,7 +332,7 @@ class SimulatedNode:
         """End the step. The node then reads what arrived, before its next turn."""
         if life == self.lives and self._long_step_ms is not None:
             began_ms, self._long_step_ms = self._long_step_ms, None
-            self.pump.stood_still(began_ms, self.clock_ms)
+            self.core.stood_still(began_ms, self.clock_ms)
         self.thaw(life)
 
     def die(self, error: BaseException) -> None:
@@ -363,7 +364,7 @@ class SimulatedNode:
 
     # -- RunningMarker -----------------------------------------------------------------------------------------------
 
-    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+    def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Called before a command runs."""
         self.world.ran(self, shard, index, offset, command)
         costs_ms = self.world.overload.costs_ms(command)
@@ -401,32 +402,32 @@ class SimulatedNode:
     def on_frame(self, sender: NodeId, lane: Lane, frame: bytes) -> None:
         """Give the pump a frame. As on a real node, a turn follows only if the pump says so."""
         if self.up and not self._freezes:
-            handled = self._run_guarded(partial(self.pump.on_frame, sender, lane, frame, self.clock_ms))
-            if handled and self.pump.calls_for_turn:
+            handled = self._run_guarded(partial(self.core.on_frame, sender, lane, frame, self.clock_ms))
+            if handled and self.core.calls_for_turn:
                 self.wake()
         else:
-            self._arrive(lambda: self.pump.on_frame(sender, lane, frame, self.clock_ms))
+            self._arrive(lambda: self.core.on_frame(sender, lane, frame, self.clock_ms))
 
     def on_connected(self, node: NodeId) -> None:
         self.world.note("connected", self.name, node)
-        self._arrive(lambda: self.pump.on_connected(node, self.clock_ms))
+        self._arrive(lambda: self.core.on_connected(node, self.clock_ms))
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
         self.world.note("refused" if refused else "lost", self.name, node)
-        self._arrive(lambda: self.pump.on_disconnected(node, refused, self.clock_ms))
+        self._arrive(lambda: self.core.on_disconnected(node, refused, self.clock_ms))
 
     def on_analysed(self, code_hash: bytes, bundle: bytes) -> None:
         """The analysis of some code has ended. The thread does not wait for a frozen loop."""
 
         def take() -> None:
             self.code.analysed(code_hash, bundle)
-            self.pump.on_analysed(code_hash, self.clock_ms)
+            self.core.on_analysed(code_hash, self.clock_ms)
 
         self._arrive(take)
 
-    def ask(self, action: Callable[[Pump, float], None]) -> None:
+    def ask(self, action: Callable[[NodeCore, float], None]) -> None:
         """Call something inside the process, with the pump and the time. `action` handles the errors that it expects."""
-        self._arrive(lambda: action(self.pump, self.clock_ms))
+        self._arrive(lambda: action(self.core, self.clock_ms))
 
     @property
     def gone(self) -> bool:
@@ -455,7 +456,7 @@ class SimulatedNode:
 
     def submit_to(self, stream: int, shard: ShardId, operation: Operation) -> None:
         """Pass on what a gateway asks the leader of a shard."""
-        self._arrive(lambda: self.pump.streams.submit_to(stream, shard, operation, self.clock_ms))
+        self._arrive(lambda: self.core.streams.submit_to(stream, shard, operation, self.clock_ms))
 
     def close_stream(self, stream: int) -> None:
         self._arrive(lambda: self._driver.close_stream(stream))
@@ -525,25 +526,25 @@ class SimulatedNode:
             self.world.turned(self)
 
     def _run_turn(self) -> None:
-        pump = self.pump
-        pump.routes.storage_full = self.storage_full or self.no_room
-        pump.routes.full_nodes = pump.placement.controller.full_nodes()
-        pump.set_room(self.no_room, self.clock_ms)
-        pump.take_entries(0 if self.spares_reserve else ENTRIES_BYTES, self.clock_ms)
-        pump.short_of_room = bool(self.storage_full or self.no_room)
-        if pump.replicas and (site := self.world.sites.fire(self)):
+        core = self.core
+        core.routes.storage_full = self.storage_full or self.no_room
+        core.routes.full_nodes = core.placement.controller.full_nodes()
+        core.set_room(self.no_room, self.clock_ms)
+        core.take_entries(0 if self.spares_reserve else ENTRIES_BYTES, self.clock_ms)
+        core.short_of_room = bool(self.storage_full or self.no_room)
+        if core.replicas and (site := self.world.sites.fire(self)):
             self.world.marks[f"site_{site}"] += 1
         self._driver.turn()
-        pump.check_parts()
+        core.check_parts()
         if self._working_ms:
             self.begin_long_step()
             self.world.after(self._working_ms, "call", self.end_long_step, self.lives)
             self._working_ms = 0.0
-        if pump.archiver is not None:
+        if core.archiver is not None:
             self.world.archiving.begin(self)
         self.code.begin()
-        if pump.fenced:
-            raise IdentityFenced(pump.fenced)
+        if core.fenced:
+            raise IdentityFenced(core.fenced)
         self._schedule()
 
     def _passed(self, point: Point) -> None:
@@ -591,7 +592,7 @@ class SimulatedNode:
         if self._driver.busy:
             self.wake()
             return
-        due_ms = (self.pump.deadline_ms - self._base_ms) / self._rate
+        due_ms = (self.core.deadline_ms - self._base_ms) / self._rate
         if due_ms == self._timer_due_ms:
             return  # the timer is already set
         self._timer += 1

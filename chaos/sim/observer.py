@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.history import Call
 from cluster.ids import NodeId
 from cluster.session.operations import Delta, Failure
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.storage.engine import Batch
 
 if TYPE_CHECKING:
@@ -37,10 +37,10 @@ class Observer:
     def wrote(self, node: NodeId, batch: Batch) -> None:
         """A batch will be written next."""
 
-    def entry_committed(self, commands: list[Command]) -> None:
+    def entry_committed(self, commands: list[LogCommand]) -> None:
         """An entry is committed. Called once for each entry."""
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """A replica runs a command next."""
 
     def applied(self, node: SimulatedNode) -> None:

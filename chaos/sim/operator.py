@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import InvalidRequest, RejectedError, RetryableError
 from cluster.ids import NodeId, ShardId
 from cluster.placement.move import Action, Step, next_step
-from cluster.pump.pump import Pump
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -88,7 +88,7 @@ class Operator:
             (
                 node
                 for node in self._world.nodes.values()
-                if node.answers and shard in node.pump.replicas and node.pump.replicas[shard].leads
+                if node.answers and shard in node.core.replicas and node.core.replicas[shard].leads
             ),
             None,
         )
@@ -98,18 +98,18 @@ class Operator:
             return
         leader = self._leader(move.shard)
         if leader is not None:
-            leader.ask(lambda pump, now_ms: self._ask(move, pump, now_ms))
+            leader.ask(lambda core, now_ms: self._ask(move, core, now_ms))
         else:
             move.why = "nobody leads the shard"
         if self._moves.get(move.shard) is move:
             self._world.after(STEP_MS, "call", self._step, move)
 
-    def _ask(self, move: _Move, pump: Pump, now_ms: float) -> None:
+    def _ask(self, move: _Move, core: NodeCore, now_ms: float) -> None:
         try:
             step = (
-                _push(move, pump, now_ms, self._world.scenario.limits.replication_factor)
+                _push(move, core, now_ms, self._world.scenario.limits.replication_factor)
                 if self._blunt
-                else pump.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
+                else core.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
             )
         except (RetryableError, RejectedError) as refusal:
             move.why = f"{refusal.reason}: {refusal.message}"
@@ -136,20 +136,20 @@ class Operator:
         shard = ShardId(errand.shard)
         leader = self._leader(shard)
         if leader is not None:
-            leader.ask(lambda pump, now_ms: self._ask_for_handover(shard, errand.joining, pump, now_ms))
+            leader.ask(lambda core, now_ms: self._ask_for_handover(shard, errand.joining, core, now_ms))
         elif self._world.now_ms < until_ms:
             self._world.after(STEP_MS, "call", self._hand_over, errand, until_ms)
 
-    def _ask_for_handover(self, shard: ShardId, to: int, pump: Pump, now_ms: float) -> None:
-        status = pump.changes.status(shard)
+    def _ask_for_handover(self, shard: ShardId, to: int, core: NodeCore, now_ms: float) -> None:
+        status = core.changes.status(shard)
         if status is None:
             return
-        others = [member.node for member in status.members if member.replica in status.voters and member.node != pump.node]
+        others = [member.node for member in status.members if member.replica in status.voters and member.node != core.node]
         if not others:
             return
         successor = others[to % len(others)]
         try:
-            pump.changes.transfer(shard, successor, now_ms)
+            core.changes.transfer(shard, successor, now_ms)
         except (RetryableError, RejectedError) as refusal:
             self._world.note("hands", f"shard {shard}", f"{refusal.reason}: {refusal.message}")
         else:
@@ -168,13 +168,13 @@ class Operator:
         return [f"shard {move.shard} moves from {move.leaving} to {move.joining}: {move.why}" for move in self._moves.values()]
 
 
-def _push(move: _Move, pump: Pump, now_ms: float, whole: int) -> Step:
+def _push(move: _Move, core: NodeCore, now_ms: float, whole: int) -> Step:
     """Take one step of a move. A leader that is to leave loses its vote without a transfer first. Raises like `move_step`.
 
     whole: the number of voters of a complete shard. While a lost voter is being replaced, the learner at `joining` may be its
     replacement, which this move must not use. Then the product decides what to do.
     """
-    status = pump.changes.status(move.shard)
+    status = core.changes.status(move.shard)
     old, new = (status.on(move.leaving), status.on(move.joining)) if status is not None else (None, None)
     if (
         status is None
@@ -183,8 +183,8 @@ def _push(move: _Move, pump: Pump, now_ms: float, whole: int) -> Step:
         or len(status.voters) < whole
         or next_step(status, move.leaving, move.joining).action is not Action.TRANSFER
     ):
-        return pump.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
+        return core.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
     voters = {*status.voters, new.replica} - {old.replica}
     learners = {*status.learners, old.replica} - {new.replica}
-    pump.changes.change(move.shard, status.index, tuple(sorted(voters)), tuple(sorted(learners)), (), now_ms)
+    core.changes.change(move.shard, status.index, tuple(sorted(voters)), tuple(sorted(learners)), (), now_ms)
     return Step(Action.CHANGE, "the leader loses its vote")

@@ -55,7 +55,7 @@ class OperatorEdits(Observer):
         self._at, self._ask = self._orders.at, self._orders.ask
 
     def begin(self) -> None:
-        self._code = self.world.nodes[self.world.names[0]].pump.directory.code_for(SPACE, KEY).hex()
+        self._code = self.world.nodes[self.world.names[0]].core.directory.code_for(SPACE, KEY).hex()
         self._waiting += 1
         self.world.after(self._source.uniform(5.0, 100.0), "call", self._create)
         self._waiting += 1
@@ -153,7 +153,7 @@ class OperatorEdits(Observer):
     def _fork_if(self, space: str, key: str, fits: Callable[[LiveDocument], bool], fork: str) -> bool:
         """Fork a document if a replica has it as wanted. Returns whether one has."""
         for node in self.world.running():
-            replica = node.pump.replicas.get(node.pump.router.shard_of(space, key))
+            replica = node.core.replicas.get(node.core.router.shard_of(space, key))
             live = replica.cache.peek(space, key) if replica is not None else None
             if live is not None and live.instance is not None and fits(live):
                 order = {

@@ -24,7 +24,7 @@ from cluster.session.operations import Delta, Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
-    from cluster.shard.model.entries import Command
+    from cluster.shard.model.entries import LogCommand
 
 OVERLOADED: Final = 0.1
 """Share of seeds in which this happens."""
@@ -71,7 +71,7 @@ class Overload:
         self._moved = False
         """Whether the balancer has moved the leader meanwhile. The new one gets everything at once, and knows nobody yet."""
 
-    def costs_ms(self, command: Command) -> float:
+    def costs_ms(self, command: LogCommand) -> float:
         """A replica runs a command next. Returns how long that takes.
 
         While the crowd is here, only its commands take time. A greedy client may still repeat writes that it has given up.

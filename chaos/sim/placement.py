@@ -17,10 +17,10 @@ from chaos.checkers.leaderships import Leaderships
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
+from cluster.core.placement.controller import ControllerRunner
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.placement.plan import Cause, Move, Plan, State
 from cluster.placement.rules import PlacementRules
-from cluster.pump.placement.controller import ControllerRunner
 from cluster.session.operations import Kind, Reply
 from cluster.shardmap.nodes import Standing
 
@@ -119,9 +119,9 @@ class PlacementEvents(Observer):
 
     def _controller(self) -> ControllerRunner | None:
         for node in self.world.running():
-            replica = node.pump.replicas.get(SYSTEM_SHARD)
+            replica = node.core.replicas.get(SYSTEM_SHARD)
             if replica is not None and replica.serves:
-                return node.pump.placement.controller
+                return node.core.placement.controller
         return None
 
     def _plan(self) -> Plan | None:
@@ -167,8 +167,8 @@ class PlacementEvents(Observer):
         world, factor = self.world, self.world.scenario.limits.replication_factor
         found = []
         for node in world.running():
-            leaving = {each.node for each in node.pump.directory.decisions.nodes if each.standing >= Standing.DECOMMISSIONING}
-            for shard, replica in node.pump.replicas.items():
+            leaving = {each.node for each in node.core.directory.metadata.nodes if each.standing >= Standing.DECOMMISSIONING}
+            for shard, replica in node.core.replicas.items():
                 if not replica.serves or shard in plan.shards:
                     continue
                 now = replica.raft.configuration

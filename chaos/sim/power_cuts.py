@@ -1,6 +1,6 @@
 """A node without peers loses its power while documents pay each other. In some seeds this happens beside the cluster.
 
-Such a node applies what commands cause before it is durable, and syncs once (`cluster.pump.alone`). Its power is cut before a
+Such a node applies what commands cause before it is durable, and syncs once (`cluster.core.alone`). Its power is cut before a
 random command, and any number of the writes since the last sync survives. Then everything that clients were told must be there,
 and no coin may be lost or made.
 """
@@ -16,7 +16,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim.documents import purse
 from cluster.documents.deploy.bundle import from_path
 from cluster.session.operations import Consistency, Delta, Kind, Operation, Reply
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.simulate.node import SimulatedNode
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ class _PowerCut(Exception):
     pass
 
 
-def _nothing(_: Command) -> None:
+def _nothing(_: LogCommand) -> None:
     """The power stays on."""
 
 
@@ -75,7 +75,7 @@ class _LoneNode:
         """Payments cause two more commands each."""
         left = self._source.randint(1, 3 * PAYMENTS)
 
-        def count(_: Command) -> None:
+        def count(_: LogCommand) -> None:
             nonlocal left
             left -= 1
             if not left:

@@ -34,5 +34,5 @@ def await_quiescence(world: World) -> None:
 
 
 def _awake(world: World) -> set[tuple[ShardId, NodeId]]:
-    replicas = [replica for node in world.running() for replica in node.pump.replicas.values()]
+    replicas = [replica for node in world.running() for replica in node.core.replicas.values()]
     return {(replica.id, replica.node) for replica in replicas if replica.deadline_ms < math.inf}

@@ -21,16 +21,16 @@ from chaos.checkers.violation import Violation
 from chaos.sim import divergence
 from chaos.sim.bare_admin import places_of, run_command
 from chaos.sim.lone_node import LoneNode
+from cluster.core.node_core import NodeCore
 from cluster.errors import ArchiveDamaged, ClusterError, CodeMissing, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
-from cluster.pump.pump import Pump
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Restore, plan_restore
 from cluster.session.operations import Kind, Operation
 from cluster.session.table import StoredTable
-from cluster.shard.model.document import Record, decode_record
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED, as_cut
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.held_alarms import Release
@@ -54,12 +54,12 @@ _OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 740
 def restore_archive(world: World) -> None:
     """Restore the archive of a run. Raises Violation if a document is not what it was."""
     assert world.scenario.archive is not None
-    if any(replica.cache.doubted for node in world.running() for replica in node.pump.replicas.values()):
+    if any(replica.cache.doubted for node in world.running() for replica in node.core.replicas.values()):
         return  # no base is written of such a shard, so there may be a gap
-    before = _documents(world, *[node.pump for node in world.running()])
+    before = _documents(world, *[node.core for node in world.running()])
     survivor = _survivor(world) if world.scenario.archive.recovers else None
     if survivor is not None:
-        after = _documents(world, survivor.pump)
+        after = _documents(world, survivor.core)
         if world.old_disks:
             _check_none_lost(before, after)
         before = after
@@ -74,11 +74,11 @@ def restore_archive(world: World) -> None:
         _restore_earlier(world)
 
 
-def _documents(world: World, *pumps: Pump) -> dict[Name, Record]:
-    return {name: record for pump in pumps for replica in pump.replicas.values() for name, record in _records(world, replica)}
+def _documents(world: World, *cores: NodeCore) -> dict[Name, DocumentCheckpoint]:
+    return {name: record for core in cores for replica in core.replicas.values() for name, record in _records(world, replica)}
 
 
-def _check_none_lost(before: dict[Name, Record], after: dict[Name, Record]) -> None:
+def _check_none_lost(before: dict[Name, DocumentCheckpoint], after: dict[Name, DocumentCheckpoint]) -> None:
     """Raise Violation if the survivor of a cluster lacks something of the shards that it has."""
     for name in before.keys() & after.keys():
         was, now = before[name].index, after[name].index
@@ -97,7 +97,7 @@ def _restore_earlier(world: World) -> None:
                 raise Violation("restore", f"{ago_ms:.0f} ms ago, {'/'.join(name)} was not what it is restored as: {record}")
 
 
-def _restored(world: World, at_ms: float) -> dict[Name, Record]:
+def _restored(world: World, at_ms: float) -> dict[Name, DocumentCheckpoint]:
     """The documents of a new cluster that begins with the archive as it was at this moment."""
     archive, engine = Archive(world.archiving.store, ""), MemoryEngine()
     try:
@@ -119,7 +119,7 @@ def _restored(world: World, at_ms: float) -> dict[Name, Record]:
 
 def _release_alarms(world: World, node: LoneNode) -> None:
     """Wait until the alarms and asks that were due have run. Only those of clocks count: other spaces may have to pay first."""
-    replicas = node.pump.replicas.values()
+    replicas = node.core.replicas.values()
     clocks = [(replica, name) for replica in replicas for name in world.documents_of(replica.id) if name[0] == "clock"]
 
     def missed() -> bool:
@@ -140,19 +140,19 @@ def _order(node: LoneNode, channel: str, request: object) -> None:
 
 def _fetch_files(world: World, node: LoneNode, *, all_there: bool) -> None:
     """Wait until a restored node has the large files that its documents name. all_there: whether the archive has them all."""
-    files = node.pump.directory.files
+    files = node.core.directory.files
     node.run_until(
         "the restored node still fetches files",
         lambda: not (files.unread or files.away or files.lacking.keys() - files.not_archived),
     )
-    world.files.restored(node.pump, all_there=all_there)
+    world.files.restored(node.core, all_there=all_there)
     world.marks["files_restored"] += any(files.store.hashes())
 
 
-def _replayed(world: World, node: LoneNode) -> dict[Name, Record]:
+def _replayed(world: World, node: LoneNode) -> dict[Name, DocumentCheckpoint]:
     """The documents of each shard when the node has just replayed its log, and has run no alarm or anything else since then."""
-    found: dict[Name, Record] = {}
-    waiting = dict(node.pump.replicas)
+    found: dict[Name, DocumentCheckpoint] = {}
+    waiting = dict(node.core.replicas)
 
     def look() -> bool:
         for shard in list(waiting):
@@ -172,25 +172,25 @@ def _survivor(world: World) -> LoneNode | None:
     """The last machine, when it has everything that the archive has. None if none can go on alone, or if the archive has a gap:
     then nothing can be restored before the new lines have bases.
     """
-    sound = [node for node in world.running() if SYSTEM_SHARD in node.pump.replicas and not node.disk.rotten]
+    sound = [node for node in world.running() if SYSTEM_SHARD in node.core.replicas and not node.disk.rotten]
     if not sound or world.archive.gaps:
         return None
     last = sound[0]
     disk, shards = world.old_disks.get(last.name, (last.disk, 0))
-    if disk.rotten or disk.torn or shards != len(last.pump.router.map.shards):
+    if disk.rotten or disk.torn or shards != len(last.core.router.map.shards):
         disk = last.disk  # a shard is not split while one of its voters is off
     disk = disk.after_crash(disk.unsynced_batches)
     disk.seen = lambda disk, batch: None
     others = [name for name in world.names if name != last.name]
     node = LoneNode(world, last.name, disk, last.generation + 1, others)
     world.archive.recovered = True
-    pump = node.pump
-    lost = pump.recovery.survey(frozenset(others)).known
+    core = node.core
+    lost = core.recovery.survey(frozenset(others)).known
     plan = _recover(world, node, lost)
     world.marks["archive_survivors"] += any(each.archived for each in plan.shards)
 
     def shipped() -> bool:
-        return all(map(node.has_shipped, pump.replicas))
+        return all(map(node.has_shipped, core.replicas))
 
     node.run_until("the archive lacks something", shipped)
     world.marks["archive_lines_begun"] += 1
@@ -199,7 +199,7 @@ def _survivor(world: World) -> LoneNode | None:
 
 def _recover(world: World, node: LoneNode, lost: frozenset[NodeId]) -> RecoveryPlan:
     """Run `moot shards recover --archive`."""
-    places = places_of({node.pump.node: node}, lambda: node.now_ms, lambda: world.true_wall_ms)
+    places = places_of({node.core.node: node}, lambda: node.now_ms, lambda: world.true_wall_ms)
     work = Recovery(places, lost, open_archive=lambda cluster: Archive(world.archiving.store, cluster))
     try:
         plan = run_command(work.plan(), node.run_for)
@@ -209,7 +209,7 @@ def _recover(world: World, node: LoneNode, lost: frozenset[NodeId]) -> RecoveryP
     return plan
 
 
-def _records(world: World, replica: ShardReplica) -> Iterator[tuple[Name, Record]]:
+def _records(world: World, replica: ShardReplica) -> Iterator[tuple[Name, DocumentCheckpoint]]:
     """All documents that are led here, without what recoveries and restores change."""
     if replica.id != SYSTEM_SHARD and replica.serves:
         for name in world.documents_of(replica.id):
@@ -244,13 +244,13 @@ def _without_places(table: StoredTable) -> StoredTable:
     return replace(table, sessions=sessions)
 
 
-def _record(replica: ShardReplica, name: Name) -> Record | None:
+def _record(replica: ShardReplica, name: Name) -> DocumentCheckpoint | None:
     try:
         return decode_record(replica.cache.get(*name).record())
     except (StorageDamaged, CodeMissing):
         return None  # rot that has not been read before, or code that a new leader has not fetched yet
 
 
-def _difference(before: Record, after: Record) -> str:
+def _difference(before: DocumentCheckpoint, after: DocumentCheckpoint) -> str:
     was, now = asdict(before), asdict(after)
     return "; ".join([f"{field} was {was[field]!r}, is {now[field]!r}" for field in was if was[field] != now[field]])

@@ -26,7 +26,7 @@ from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import Bundle, code_hash, decode
 from cluster.errors import StorageDamaged
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -134,7 +134,7 @@ class RolloutRunner(Observer):
     def unfinished(self) -> list[str]:
         return [f"the rollout of {self._rollout.space} goes on"] if self._done < len(self._rollout.orders) else []
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != self._rollout.space or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
             return
         if command.code_hash == self._new and Order.ALL not in self._given and command.key not in self._rollout.canaries:
@@ -153,7 +153,7 @@ class RolloutRunner(Observer):
     def _outdated(self) -> Iterator[Name]:
         last = self._given[-1]
         wanted = self._old if last is Order.ROLLBACK else self._new
-        leaders = [replica for node in self.world.running() for replica in node.pump.replicas.values() if replica.serves]
+        leaders = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
         for leader in leaders:
             for space, key in self.world.documents_of(leader.id):
                 if space == self._rollout.space and (last is not Order.CANARY or key in self._rollout.canaries):

@@ -63,9 +63,9 @@ from chaos.sim.restoring import restore_archive
 from chaos.sim.scenario import Scenario
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
+from cluster.core.clients.balances import ACCOUNTS
+from cluster.core.clients.inflight import STANDING_TIMEOUT_MS
 from cluster.errors import CodeMissing
-from cluster.pump.clients.balances import ACCOUNTS
-from cluster.pump.clients.inflight import STANDING_TIMEOUT_MS
 from cluster.session.operations import COMMAND_KINDS, Kind, Reply
 from cluster.shard.replica import ShardReplica
 from cluster.storage.engine import Family
@@ -280,7 +280,7 @@ def _warm_up(world: World) -> None:
     """Start the cluster and deploy all code everywhere."""
     for node in world.nodes.values():
         node.boot()
-    shard_map = base64.b64encode(next(iter(world.nodes.values())).pump.router.map.encode()).decode()
+    shard_map = base64.b64encode(next(iter(world.nodes.values())).core.router.map.encode()).decode()
     steps = [("", Kind.CREATE, {"shard_map": shard_map, **world.placement.registry()})]
     spaces = world.spaces = _spaces(world)
     steps += [
@@ -297,8 +297,8 @@ def _warm_up(world: World) -> None:
 
     def ready() -> bool:
         return all(
-            spaces.keys() <= {space.name for space in node.pump.directory.decisions.spaces}
-            and all(replica.leader_node is not None for replica in node.pump.replicas.values())
+            spaces.keys() <= {space.name for space in node.core.directory.metadata.spaces}
+            and all(replica.leader_node is not None for replica in node.core.replicas.values())
             for node in world.nodes.values()
             if not node.lost
         )
@@ -341,7 +341,7 @@ def _heal(world: World) -> None:
     scenario = world.scenario
     world.note("heal", "world", "")
     if scenario.archive is not None and scenario.archive.recovers and scenario.archive.late:
-        world.old_disks = {node.name: (node.disk.copied(), len(node.pump.router.map.shards)) for node in world.running()}
+        world.old_disks = {node.name: (node.disk.copied(), len(node.core.router.map.shards)) for node in world.running()}
     world.sites.disarm()
     world.authored.heal()
     world.cashiers.heal()
@@ -413,14 +413,14 @@ def _unfinished(world: World) -> list[str]:
     if found:
         return found
     for shard in [each.shard for each in world.splits.shard_map.shards]:
-        held = [node.pump.replicas[shard] for node in world.running() if shard in node.pump.replicas]
+        held = [node.core.replicas[shard] for node in world.running() if shard in node.core.replicas]
         leaders = [replica for replica in held if replica.serves]
         if len(leaders) != 1:
             found.append(f"shard {shard} has {len(leaders)} leaders that serve")
         else:
             found += [_progress(replica) for replica in held if not _caught_up(replica, leaders[0])]
             found += _misplaced(world, leaders[0])
-    versions = {node.name: node.pump.directory.decisions.version for node in world.running()}
+    versions = {node.name: node.core.directory.metadata.version for node in world.running()}
     found += [f"{name} has decisions {version}" for name, version in versions.items() if version < max(versions.values())]
     try:
         for observer in world.observers[Observer.behind]:
@@ -438,10 +438,10 @@ def _misplaced(world: World, leader: ShardReplica) -> list[str]:
     voters = {places[voter] for voter in leader.raft.configuration.voters}
     found = []
     for node in world.running():
-        holds = leader.id in node.pump.replicas
+        holds = leader.id in node.core.replicas
         if holds != (node.name in places.values()):
             found.append(f"{node.name} {'still holds' if holds else 'does not hold'} a replica of shard {leader.id}")
-        named = {place.node for place in node.pump.router.map.shard(leader.id).replicas}
+        named = {place.node for place in node.core.router.map.shard(leader.id).replicas}
         has_left = not holds and node.name in named and all(world.nodes[name].up for name in named)
         if any(other.gone for other in world.nodes.values()) and not has_left:
             continue  # its replicas are being replaced, and a map may name a lost node until that is done

@@ -68,13 +68,13 @@ from chaos.sim.workload import (
     Work,
     Workload,
 )
+from cluster.core.config import CoreConfig
+from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
 from cluster.ids import NodeId
 from cluster.placement.rules import PlacementRules
-from cluster.pump.config import PumpConfig
-from cluster.pump.snapshot.sender import CHUNK_BYTES
 from cluster.shard.model.entries import COMMANDS_MAX
-from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
+from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 
 PATIENT_MS = 600_000.0
 """Longer than any run: a client with this timeout must get an answer to everything that was accepted."""
@@ -173,9 +173,9 @@ class Limits:
     reply_timeout_ms: float
     snapshot_chunk_bytes: int
     leader_fault: LeaderFault | None
-    crowds: CrowdLimits
+    crowds: WatchGroupLimits
     notice_after_ms: float
-    snapshot_bytes_per_second: int = PumpConfig().snapshot_bytes_per_second
+    snapshot_bytes_per_second: int = CoreConfig().snapshot_bytes_per_second
 
     @property
     def keys_max(self) -> int:
@@ -554,6 +554,6 @@ def draw_limits(streams: Streams, *, clients: int, leased: float) -> Limits:
         reply_timeout_ms=shape.choice((2_000.0, 2_000.0, PATIENT_MS)),
         snapshot_chunk_bytes=shape.choice((1, 1024, CHUNK_BYTES)),
         leader_fault=shape.choice(SEEN_BY_RAFT) if shape.random() < LEADER_FAULTS else None,
-        crowds=CrowdLimits(1, 1, shape.choice((1, 1_000))) if shape.random() < SMALL_CROWDS else USUAL_CROWDS,
+        crowds=WatchGroupLimits(1, 1, shape.choice((1, 1_000))) if shape.random() < SMALL_CROWDS else USUAL_CROWDS,
         notice_after_ms=shape.choice((0.0, 50.0, 50.0)),
     )

@@ -39,7 +39,8 @@ class SimulatedSecrets:
         return Proof(node_uri(cluster_id, self.node), key_of(self.node), self.text == judged_by.text)
 
     def believes(self, other: SimulatedSecrets, access: Access) -> bool:
-        """Whether another node proves to be what it says, as in `cluster.transport.proof`. access: what this node knows."""
+        """Whether another node proves to be what it says, as in `cluster.transport.authentication`. access: what this node
+        knows."""
         known = access.node(other.node)
         return other.proof("", self).counts(known.key if known is not None else b"")
 

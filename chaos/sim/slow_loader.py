@@ -1,4 +1,4 @@
-"""A node's loader whose analysis of code takes time: see `cluster.pump.deploy.analyses`. The delays are drawn, so code becomes
+"""A node's loader whose analysis of code takes time: see `cluster.core.deploy.analyses`. The delays are drawn, so code becomes
 ready before and after everything else that happens.
 """
 
@@ -7,9 +7,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.sim.days import Story
+from cluster.core.deploy.analyses import AnalysedLoader
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
-from cluster.pump.deploy.analyses import AnalysedLoader
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

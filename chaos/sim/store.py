@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.randomness import Streams
 from cluster.archive.objects import Download
+from cluster.core.archiving.archiver import Archiver
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.archiving.uploads import Uploads
 from cluster.errors import ArchiveDamaged, StorageDamaged, Unavailable
 from cluster.node.object_store import Created, ObjectStore
-from cluster.pump.archiving.archiver import Archiver
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.archiving.uploads import Uploads
 from cluster.security.archive_keys import KEY_BYTES, ArchiveKeys
 from cluster.shard.replica import ShardReplica
 
@@ -187,14 +187,14 @@ class Archiving:
     def begin(self, node: SimulatedNode) -> None:
         """Store what the pump of a node has shipped in its last turn."""
         assert self._plan is not None
-        assert node.pump.archiver is not None, "only nodes with an archive ship anything"
+        assert node.core.archiver is not None, "only nodes with an archive ship anything"
         store = self.store_of(node)
-        for upload in node.pump.archiver.take_uploads():
+        for upload in node.core.archiver.take_uploads():
             self._world.after(self._takes_ms(), "call", self._create, node, node.lives, store, upload.name, upload.encode())
-        for download in node.pump.archiver.take_downloads():
+        for download in node.core.archiver.take_downloads():
             self._world.after(self._takes_ms(), "call", self._read, node, node.lives, store, download)
         if self.bucket.healed:
-            _shelve_nothing(node.pump.archiver)
+            _shelve_nothing(node.core.archiver)
 
     def store_of(self, node: SimulatedNode) -> ObjectStore:
         """The folder to which the process of a node ships."""
@@ -210,12 +210,12 @@ class Archiving:
         """
         found = []
         for node in self._world.running() if self._plan is not None else ():
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 names = [name for name in self._world.documents_of(shard) if replica.serves and _is_shelved(replica, name)]
                 for name in names:
                     replica.cache.want(name)
                 if names:
-                    node.ask(lambda pump, now_ms, replica=replica: pump.replica_changed(replica, now_ms))  # type: ignore[misc]
+                    node.ask(lambda core, now_ms, replica=replica: core.replica_changed(replica, now_ms))  # type: ignore[misc]
                 found += [f"{'/'.join(name)} is shelved" for name in names]
         return found
 
@@ -235,13 +235,13 @@ class Archiving:
         except Unavailable as error:
             outcome = error
         if life == node.lives:
-            node.ask(lambda pump, now_ms: _answer(pump.archiver.uploads, name, outcome, now_ms))  # type: ignore[union-attr]
+            node.ask(lambda core, now_ms: _answer(core.archiver.uploads, name, outcome, now_ms))  # type: ignore[union-attr]
 
     def _read(self, node: SimulatedNode, life: int, store: ObjectStore, download: Download) -> None:
         """The same for an object that is wanted."""
         content = _content(download, store)
         if life == node.lives:
-            node.ask(lambda pump, now_ms: pump.archiver.downloads.answered(download, content, now_ms))  # type: ignore[union-attr]
+            node.ask(lambda core, now_ms: core.archiver.downloads.answered(download, content, now_ms))  # type: ignore[union-attr]
 
 
 def _content(download: Download, store: ObjectStore) -> object:

@@ -76,8 +76,8 @@ class Thaws:
         """The document's epoch and record on each node that answers and has it."""
         found = {}
         for node in self._world.nodes.values():
-            shard = node.pump.router.shard_of(space, key) if node.answers else None
-            replica = node.pump.replicas.get(shard) if shard is not None and self._world.accepts_clients(node) else None
+            shard = node.core.router.shard_of(space, key) if node.answers else None
+            replica = node.core.replicas.get(shard) if shard is not None and self._world.accepts_clients(node) else None
             if replica is None or not replica.health.may_compare:
                 continue
             try:

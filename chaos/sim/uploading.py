@@ -24,7 +24,7 @@ from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.forks import ForkOrder
-from cluster.shard.model.document import Record, decode_record
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.storage.files import PART_BYTES, part_count
 
 if TYPE_CHECKING:
@@ -177,10 +177,10 @@ class Uploading(Observer):
 
         ask()
 
-    def _record(self, key: str) -> Record | None:
+    def _record(self, key: str) -> DocumentCheckpoint | None:
         """The album as its leader has it."""
         for node in self.world.running():
-            replica = node.pump.replicas.get(node.pump.router.shard_of(SPACE, key))
+            replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
             if replica is not None and replica.serves:
                 with suppress(StorageError):  # the next leader can read it
                     body = replica.cache.record(DocumentId(SPACE, key))

@@ -103,19 +103,19 @@ from chaos.sim.uploading import Uploading
 from chaos.sim.watchers import Watchers
 from chaos.sim.workload import Work
 from cluster import examples
+from cluster.core import frames
+from cluster.core.clients.balances import ACCOUNTS
+from cluster.core.lanes import Lane
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Settings
 from cluster.errors import CodeMissing, StorageDamaged
 from cluster.ids import NodeId, Principal, ShardId, Term
 from cluster.node import admin
-from cluster.pump import frames
-from cluster.pump.clients.balances import ACCOUNTS
-from cluster.pump.lanes import Lane
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
-from cluster.shard.messages.turn import RaftItem
+from cluster.shard.messages.ready import RaftItem
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.simulate.document import NOON
 from cluster.storage.engine import Batch
@@ -375,7 +375,7 @@ class World:
         """Let time pass on all wall clocks at once. What nodes know of each other's clocks stays true."""
         self.passed_ms += by_ms
         for node in self.nodes.values():
-            for offsets_ms in (node.pump.clocks._offsets_ms, node.pump.clocks._rough_ms) if node.up else ():
+            for offsets_ms in (node.core.clocks._offsets_ms, node.core.clocks._rough_ms) if node.up else ():
                 offsets_ms.update({peer: offset_ms + by_ms for peer, offset_ms in offsets_ms.items()})
 
     @property
@@ -494,11 +494,11 @@ class World:
 
         return seen
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         for observer in self.observers[Observer.ran]:
             observer.ran(node, shard, index, offset, command)
 
-    def committed(self, shard: ShardId, index: int, commands: list[Command]) -> None:
+    def committed(self, shard: ShardId, index: int, commands: list[LogCommand]) -> None:
         """An entry is committed. Called once for each entry."""
         for command in commands:
             self._documents[(command.space, command.key)] = None
@@ -513,7 +513,7 @@ class World:
         self.note("leads", node.name, f"shard {shard} in term {term}")
         self.marks["elections"] += 1
         self.crowd.elected(shard)
-        held = [other.pump.replicas.get(shard) for other in self.nodes.values() if other.up and other is not node]
+        held = [other.core.replicas.get(shard) for other in self.nodes.values() if other.up and other is not node]
         if any(replica is not None and replica.leads for replica in held):
             self.marks["rival_leaders"] += 1
 
@@ -607,7 +607,7 @@ class World:
         """The position of every document, at the leader of its shard."""
         places: dict[Name, Place] = {}
         for node in self.running():
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 if replica.serves:
                     for name in self.documents_of(shard):
                         try:
@@ -626,7 +626,7 @@ class World:
             return leader.cache.get(*name)
         except StorageDamaged:
             for node in self.running():
-                replica = node.pump.replicas.get(leader.id)
+                replica = node.core.replicas.get(leader.id)
                 if replica is not None and replica.applied == leader.applied:
                     with suppress(CodeMissing, StorageDamaged):
                         return replica.cache.get(*name)
@@ -635,7 +635,7 @@ class World:
     def final_view(self, name: Name, client: str) -> Any:
         """What a client sees of a document, at the leader of its shard. None if the document does not exist."""
         for node in self.running():
-            replica = node.pump.replicas.get(node.pump.router.shard_of(*name))
+            replica = node.core.replicas.get(node.core.router.shard_of(*name))
             if replica is not None and replica.serves:
                 live = self.final_document(replica, name)
                 if live.instance is not None:
@@ -649,7 +649,7 @@ class World:
         views: dict[Name, Any] = {}
         who = Principal.parse(self.clients[0].principal)
         for node in self.running():
-            for shard, replica in node.pump.replicas.items():
+            for shard, replica in node.core.replicas.items():
                 if replica.serves and shard != 0:
                     for name in self.documents_of(shard):
                         try:

@@ -201,7 +201,7 @@ def restore(
     if_json({**row, "next": start})
     say(f"{directory} has {extent}")
     say_cut(row)
-    if plan.decisions.access.secure:
+    if plan.metadata.access.secure:
         say("the cluster is secure, and has new secrets: its users need new tokens")
     say(f"next: {start}")
     if plan.files:

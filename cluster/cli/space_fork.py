@@ -31,7 +31,7 @@ from cluster.errors import (
     UnknownSpace,
 )
 from cluster.overview.words import counted
-from cluster.shard.model.document import Record, decode_record
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
 
 AT_ONCE: Final = 8
 """Documents that are copied at a time, so that the cluster has room for its clients."""
@@ -171,7 +171,7 @@ async def _copied(past: Client, present: Client, name: str, to: str, key: str, c
     return ""
 
 
-async def used_record(past: Client, name: str, key: str, codes: Container[bytes]) -> Record:
+async def used_record(past: Client, name: str, key: str, codes: Container[bytes]) -> DocumentCheckpoint:
     """The record of a document. If nobody has used it since a deployment, it gets its code by being read."""
     for reads in range(READS_MAX):
         answer = await ask_patiently(past, "InspectDocument", document={"space": name, "key": key}, with_record=True)

@@ -29,9 +29,9 @@ from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown, Ret
 from cluster.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import Question, attempt
 from cluster.workers.delivery import CLOSED, Verdict, verdict_of
-from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function
 from cluster.workers.ledger import Ledger
+from cluster.workers.task_backend import Step
 
 LEASE_SPARE: Final = timedelta(minutes=1)
 """A lease lasts so much longer than an attempt may take: for waiting until there is room, and for the answer."""
@@ -67,9 +67,9 @@ class Working:
 
     def serve(self, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
         """Answer what documents of a space ask the principal of the client. functions: all those of that principal."""
-        desk = _Desk(self, client, space, functions)
-        self._ledgers.append(desk.ledger)
-        self._streams.append(asyncio.ensure_future(desk.run()))
+        backend = _TaskBackend(self, client, space, functions)
+        self._ledgers.append(backend.ledger)
+        self._streams.append(asyncio.ensure_future(backend.run()))
 
     @property
     def busy(self) -> bool:
@@ -101,8 +101,8 @@ class Working:
         await asyncio.gather(*self._steps, *self._streams, return_exceptions=True)
 
 
-class _Desk:
-    """The questions of one space to one principal. See `cluster.workers.desk.Desk`."""
+class _TaskBackend:
+    """The questions of one space to one principal. See `cluster.workers.task_backend.TaskBackend`."""
 
     def __init__(self, working: Working, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
         self._working = working
@@ -148,15 +148,15 @@ class _Desk:
     # -- what an attempt needs ---------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
-        """See Desk."""
+        """See TaskBackend."""
         return _EPOCH + timedelta(milliseconds=self._working.clock_ms())
 
     def draw(self) -> float:
-        """See Desk."""
+        """See TaskBackend."""
         return self._working.source.random()
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
-        """See Desk."""
+        """See TaskBackend."""
         give = partial(self._client.answer, ask.document.space, ask.document.key, ask.id, answer)
         overdue = self.now() - since >= timedelta(milliseconds=KEPT_MS)
         error = await self._insist(partial(give, idempotency_key=key_of(ask, answer)))
@@ -169,7 +169,7 @@ class _Desk:
         return error
 
     async def refuse(self, who: str, ask: Ask, reason: str) -> ClusterError | None:
-        """See Desk."""
+        """See TaskBackend."""
         place = (ask.document.space, ask.document.key, ask.id)
         key = key_of(ask, f" {reason}".encode())
         return await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
@@ -202,23 +202,23 @@ class _Desk:
                 pause_s = min(2 * pause_s, AGAIN_S)
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         leased = self._leased.pop(ask.id, None)
         if leased is not None:
             leased.release(after)
 
     def finish(self, ask: Ask) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         leased = self._leased.pop(ask.id, None)
         if leased is not None and not self._working.stopping:  # then others would come in its place
             leased.release()
 
     def later(self, after: timedelta, step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         self._working.begin(self._after(partial(asyncio.sleep, after.total_seconds()), step))
 
     def when_done(self, thread: Future[Any], step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         self._working.begin(self._after(partial(asyncio.wrap_future, thread), step))
 
     async def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:

@@ -3,7 +3,7 @@
 The gateway knows nothing of shards or disks. All it uses of the node is the protocol `Backend`.
 
 A message of a session comes from `cluster.http2` to `documents.py`, and goes through `session_grpc.py`, `session.py`,
-`codec.py`, `fairness.py` and `discretion.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it
+`codec.py`, `fairness.py` and `redaction.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it
 with `events.py`.
 
 | file | what it does |
@@ -16,7 +16,7 @@ with `events.py`.
 | `unary.py` | runs single operations, and retries them within the caller's deadline |
 | `session.py`, `session_grpc.py` | sessions: many operations and watches over one stream; that stream over gRPC |
 | `shared_stream.py` | sessions of many users over one stream of gRPC |
-| `rations.py` | the operations of a session without an account wait for room for their answers |
+| `anonymous_throttle.py` | the operations of a session without an account wait for room for their answers |
 | `grpc_stream.py` | what both share: finds out who does not read |
 | `websocket_sessions.py` | sessions of browsers over WebSockets; they outlive a lost connection |
 | `websocket_protocol.py`, `frames.py` | the protocol of WebSockets, and messages as JSON |
@@ -27,16 +27,16 @@ with `events.py`.
 | `worker_leases.py` | hands out asks to workers |
 | `admin.py` | AdminService |
 | `health.py`, `reflection.py` | grpc.health.v1, and server reflection |
-| `open_to_all.py` | few places for streams that need no token |
+| `unauthenticated_streams.py` | few places for streams that need no token |
 | `codec.py` | converts messages to operations, and replies of single calls to messages |
 | `events.py` | converts replies and deltas to the messages of sessions and watches |
 | `identity.py`, `token_identity.py` | who calls, in a plain and in a secure cluster, where tokens can be revoked |
-| `stream_proof.py` | ends a stream when its token does not count any more, unless the client renews it |
+| `stream_token.py` | ends a stream when its token does not count any more, unless the client renews it |
 | `roles.py`, `audit.py` | who may administer a secure cluster, and the log of it |
 | `refusing.py` | tells clients why they are not served: without TLS where there is TLS, or one too many |
 | `limits.py` | bounds of a gateway |
 | `fairness.py` | what each principal may use of it |
-| `discretion.py` | does not tell strangers whether a document exists |
+| `redaction.py` | does not tell strangers whether a document exists |
 | `grpc_errors.py` | errors as gRPC statuses |
 | `http_port.py` | HTTP on the port of gRPC |
 | `http_service.py` | puts together what serves HTTP and WebSockets |

@@ -12,9 +12,9 @@ from google.protobuf.message import DecodeError, Message
 
 from cluster.errors import ClusterError, InvalidRequest, Unauthenticated
 from cluster.gateway import audit
-from cluster.gateway.grpc_errors import Doubted, FailedCall, internal_failure, status_of
+from cluster.gateway.grpc_errors import FailedCall, UnauthenticatedCallFailed, internal_failure, status_of
 from cluster.gateway.identity import Caller, host_of
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.http2.call import Call, Conversation, Direct, Single
 from cluster.http2.status import Metadata
@@ -51,7 +51,7 @@ def has_account(identity: Identity, caller: Caller) -> bool:
     return not (isinstance(identity, TokenIdentity) and identity.is_anyone(caller.principal))
 
 
-def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> Doubted | None:
+def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> UnauthenticatedCallFailed | None:
     """What is wrong with the proof of a caller; None if it has an account."""
     try:
         if isinstance(identity, TokenIdentity):
@@ -59,12 +59,12 @@ def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> Doubted | Non
         else:
             identity.authenticate(peer, metadata)
     except ClusterError as error:
-        return Doubted(error)
+        return UnauthenticatedCallFailed(error)
     return None
 
 
 @contextlib.asynccontextmanager
-async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamProof | None]:
+async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamToken | None]:
     """Serve a stream for as long as its token counts, which the client may renew. Raises why it does not any more. In a plain
     cluster there is no token.
     """
@@ -77,7 +77,7 @@ async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamPr
         ended.append(why)
         limit.reschedule(0)
 
-    proof = StreamProof(identity, call.peer(), call.metadata, end)
+    proof = StreamToken(identity, call.peer(), call.metadata, end)
     try:
         async with asyncio.timeout(None) as limit:
             yield proof

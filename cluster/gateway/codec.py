@@ -119,7 +119,7 @@ class Found(msgspec.Struct):
 
 
 class Fed(msgspec.Struct):
-    """The next changes of a feed (`cluster.pump.clients.feeds`), which stay JSON."""
+    """The next changes of a feed (`cluster.core.clients.feeds`), which stay JSON."""
 
     changes: msgspec.Raw
     after: str

@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity
-from cluster.gateway.discretion import discreet
 from cluster.gateway.fairness import FairBackend
 from cluster.gateway.limits import Limits
-from cluster.gateway.session import Clock, Surroundings
+from cluster.gateway.redaction import discreet
+from cluster.gateway.session import Clock, Dependencies
 from cluster.gateway.unary import UnaryCalls
 from cluster.http2.unfinished import Unfinished
 
@@ -25,13 +25,13 @@ class Entrance:
         identity: Identity,
         limits: Limits | None = None,
         clock_ms: Clock | None = None,
-        surroundings: Callable[[], Surroundings] = Surroundings,
+        dependencies: Callable[[], Dependencies] = Dependencies,
         randomness: random.Random | None = None,
     ) -> None:
         self.identity = identity
         self.limits = limits or Limits()
         self.clock_ms = clock_ms or _unix_time_ms
-        self.surroundings = surroundings
+        self.dependencies = dependencies
         self.backend = FairBackend(discreet(backend, identity), self.limits)
         """The node as callers get it: each operation passes `fairness`, and in a secure cluster `discretion`."""
         self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())

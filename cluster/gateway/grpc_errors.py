@@ -215,7 +215,7 @@ def status_of(failure: Failure) -> Outcome:
     return Outcome(code, message, (("grpc-status-details-bin", status.SerializeToString()),))
 
 
-class Doubted(CallFailed):
+class UnauthenticatedCallFailed(CallFailed):
     """A call whose caller has not proven to have an account. error: what it is told."""
 
     def __init__(self, error: ClusterError) -> None:
@@ -226,7 +226,7 @@ class Doubted(CallFailed):
 def explained(failed: CallFailed) -> Metadata:
     """The trailers of a call that the server ended itself. None for one that breaks the rules of gRPC."""
     error: ClusterError
-    if isinstance(failed, Doubted):
+    if isinstance(failed, UnauthenticatedCallFailed):
         error = failed.error
     elif failed.bound == "message_time":
         error = errors.InvalidRequest(failed.details)

@@ -9,7 +9,7 @@ from grpc_health.v1 import health_pb2
 
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import decoded, serialize, single
-from cluster.gateway.open_to_all import OpenToAll
+from cluster.gateway.unauthenticated_streams import UnauthenticatedStreamLimiter
 from cluster.http2.call import Call, Method
 from cluster.http2.status import StatusCode
 
@@ -21,7 +21,7 @@ WATCH_INTERVAL_MS: Final = 250
 class Health:
     """The same answer for the whole server ("") and each of its services. Callers need no principal."""
 
-    def __init__(self, backend: Backend, services: tuple[str, ...], places: OpenToAll) -> None:
+    def __init__(self, backend: Backend, services: tuple[str, ...], places: UnauthenticatedStreamLimiter) -> None:
         self._backend = backend
         self._places = places
         self._known = frozenset(("", *services))

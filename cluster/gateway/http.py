@@ -70,7 +70,7 @@ from cluster.gateway.http_watch import AGGREGATE_PATH, BEGINS_ANEW, Watches, ask
 from cluster.gateway.http_watch import PATH as WATCH_PATH
 from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of, whole_name
 from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.gateway.token_identity import MISSING, NOBODY, SCHEME, TOKEN_METADATA, TokenIdentity
 from cluster.gateway.websocket_sessions import PATH as SESSION_PATH
 from cluster.http2.asgi import send_whole
@@ -355,7 +355,7 @@ class HttpEdge:
         if isinstance(self._identity, TokenIdentity):
             peer, proof = peer_name(scope.get("client")), _proof(headers)
             proof = proof or [(TOKEN_METADATA, f"{SCHEME} {self._identity.page_token(peer, proof, space)}")]
-            prove = partial(StreamProof, self._identity, peer, proof)
+            prove = partial(StreamToken, self._identity, peer, proof)
         last, arguments = headers.get("last-event-id", ""), query.get("arguments", "")
         stranger = scope.get(STRANGER)
         if path is not None and is_query:

@@ -70,13 +70,13 @@ class SharedPort:
             self._protocols.stop(reason)
 
     def _allows(self, path: str) -> bytes:
-        scheme, surroundings = "ws" if self._names is None else "wss", self._entrance.surroundings()
-        nodes = [f"{scheme}://{address}" for address in surroundings.nodes[:NODES_NAMED_MAX]]
-        return allowed(path, surroundings.logins, nodes)
+        scheme, dependencies = "ws" if self._names is None else "wss", self._entrance.dependencies()
+        nodes = [f"{scheme}://{address}" for address in dependencies.nodes[:NODES_NAMED_MAX]]
+        return allowed(path, dependencies.logins, nodes)
 
     async def _loaded(self) -> HttpProtocols:
         if self._protocols is None:
-            protocols = await asyncio.to_thread(self._load, self._entrance.surroundings().has_page)
+            protocols = await asyncio.to_thread(self._load, self._entrance.dependencies().has_page)
             self._protocols = self._protocols or protocols
         return self._protocols
 

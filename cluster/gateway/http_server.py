@@ -33,7 +33,7 @@ from cluster.gateway.http_service import HttpService
 from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
 from cluster.gateway.logins import allowed
-from cluster.gateway.session import STOPPING, Clock, Surroundings
+from cluster.gateway.session import STOPPING, Clock, Dependencies
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.websocket_sessions import WebSocketConnection, WebSocketSessions
 from cluster.http2 import spare_files
@@ -370,11 +370,11 @@ class HttpGateway(_OwnPort):
         limits: Limits | None = None,
         identity: Identity | None = None,
         clock_ms: Clock | None = None,
-        surroundings: Callable[[], Surroundings] = Surroundings,
+        dependencies: Callable[[], Dependencies] = Dependencies,
         origins: Collection[str] = (),
     ) -> None:
         super().__init__(port)
-        self._entrance = Entrance(backend, identity or InsecureHeader(HOST), limits, clock_ms, surroundings)
+        self._entrance = Entrance(backend, identity or InsecureHeader(HOST), limits, clock_ms, dependencies)
         self._origins = origins
         self._service: HttpService | None = None
 
@@ -385,11 +385,11 @@ class HttpGateway(_OwnPort):
 
     def _settings(self, port: int) -> uvicorn.Config:
         at, site = self._entrance, Site(port, listed=self._origins)
-        self._service = service = HttpService(at, site, at.surroundings().has_page, self._allows, is_further=True)
+        self._service = service = HttpService(at, site, at.dependencies().has_page, self._allows, is_further=True)
         return settings_of(Dated(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct)
 
     def _allows(self, path: str) -> bytes:
-        return allowed(path, self._entrance.surroundings().logins)
+        return allowed(path, self._entrance.dependencies().logins)
 
     async def stop(self) -> None:
         """Answer requests in progress for GRACE_S at most. The outcome of the others is unknown."""

@@ -19,7 +19,7 @@ from cluster.gateway.websocket_sessions import WebSocketSessions
 
 
 class HttpService:
-    """has_page: see `Surroundings`. allows: see `Guard`. is_further: see `WebSocketSessions`."""
+    """has_page: see `Dependencies`. allows: see `Guard`. is_further: see `WebSocketSessions`."""
 
     def __init__(
         self, at: Entrance, site: Site, has_page: Callable[[str], bool], allows: Callable[[str], bytes], *, is_further: bool
@@ -27,12 +27,12 @@ class HttpService:
         self._watches = Watches(at.backend, at.limits, at.unfinished)
         edge = HttpEdge(at.unary, at.identity, self._watches, has_page, at.unfinished)
         guard = Guard(edge, site, RULES, allows, has_account=edge.has_account, unfinished=at.unfinished)
-        files = ClientFiles(guard, site, lambda: at.surroundings().sites)
-        self.app: App = LoginPath(files, site, at.identity, at.surroundings)
+        files = ClientFiles(guard, site, lambda: at.dependencies().sites)
+        self.app: App = LoginPath(files, site, at.identity, at.dependencies)
         self.direct = DirectAnswers(guard, edge, at.unary).start
         """Is asked before the application."""
         self.live = WebSocketSessions(
-            at.backend, at.limits, at.identity, at.clock_ms, at.surroundings, site, at.unfinished, is_further=is_further
+            at.backend, at.limits, at.identity, at.clock_ms, at.dependencies, site, at.unfinished, is_further=is_further
         )
 
     def leave(self, reason: str) -> None:

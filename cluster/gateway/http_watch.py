@@ -39,7 +39,7 @@ from cluster.gateway.grpc_errors import FailedCall
 from cluster.gateway.guard import Receive, Scope, Send, crowded
 from cluster.gateway.http_errors import EVENT_HEADERS, EVENTS
 from cluster.gateway.limits import NUMBER_MAX, Limits
-from cluster.gateway.stream_proof import Lost, StreamProof
+from cluster.gateway.stream_token import Lost, StreamToken
 from cluster.http2.unfinished import Client, Unfinished
 from cluster.http2.untaken import HELD
 from cluster.session.operations import Delta, Operation
@@ -96,7 +96,7 @@ class Watches:
         operation: Operation,
         receive: Receive,
         send: Send,
-        prove: Callable[[Lost], StreamProof] | None,
+        prove: Callable[[Lost], StreamToken] | None,
         stranger: Client | None = None,
     ) -> None:
         """Answer with the events of a watch until its client or this server leaves. Raises ClusterError or FailedCall before
@@ -116,7 +116,7 @@ class Watches:
             self._unfinished.leave(stranger)
 
     async def _serve(
-        self, operation: Operation, receive: Receive, send: Send, prove: Callable[[Lost], StreamProof] | None
+        self, operation: Operation, receive: Receive, send: Send, prove: Callable[[Lost], StreamToken] | None
     ) -> None:
         loop = asyncio.get_running_loop()
         over: asyncio.Future[None] = loop.create_future()

@@ -23,7 +23,7 @@ from cluster.http2.asgi import send_whole
 
 if TYPE_CHECKING:
     from cluster.gateway.calls import Identity
-    from cluster.gateway.session import Surroundings
+    from cluster.gateway.session import Dependencies
 
 PATH: Final = "/-/login"
 TOLD: Final = ("authority", "issuer", "client_id", "audience")
@@ -32,11 +32,11 @@ TOLD: Final = ("authority", "issuer", "client_id", "audience")
 class LoginPath:
     """An ASGI application before another one, which gets all other requests."""
 
-    def __init__(self, app: App, site: Site, identity: Identity, surroundings: Callable[[], Surroundings]) -> None:
+    def __init__(self, app: App, site: Site, identity: Identity, dependencies: Callable[[], Dependencies]) -> None:
         self._app = app
         self._site = site
         self._secure = isinstance(identity, TokenIdentity)
-        self._surroundings = surroundings
+        self._dependencies = dependencies
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
@@ -52,9 +52,9 @@ class LoginPath:
             headers += [(b"location", page), (b"content-length", b"0")]
             await send_whole(send, 303, headers)
             return
-        surroundings = self._surroundings()
-        told = [{name: getattr(each, name) for name in TOLD} for each in surroundings.logins if each.client_id]
-        shared = shared_with(dict(scope["headers"]), self._site, surroundings.sites)
+        dependencies = self._dependencies()
+        told = [{name: getattr(each, name) for name in TOLD} for each in dependencies.logins if each.client_id]
+        shared = shared_with(dict(scope["headers"]), self._site, dependencies.sites)
         if shared is None:
             await self._app(scope, receive, send)
             return

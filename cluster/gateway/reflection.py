@@ -10,14 +10,14 @@ from grpc_reflection.v1alpha import reflection_pb2
 from grpc_reflection.v1alpha._async import ReflectionServicer
 
 from cluster.gateway.calls import conversation
-from cluster.gateway.open_to_all import OpenToAll
+from cluster.gateway.unauthenticated_streams import UnauthenticatedStreamLimiter
 from cluster.http2.call import Call, Method
 
 _ALPHA: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"].full_name
 SERVICES: Final = (_ALPHA.replace("v1alpha", "v1"), _ALPHA)
 
 
-def methods(services: Iterable[str], places: OpenToAll) -> dict[str, Method]:
+def methods(services: Iterable[str], places: UnauthenticatedStreamLimiter) -> dict[str, Method]:
     """Of each of `SERVICES`, by their names. services: those that are listed, beside these."""
     servicer = ReflectionServicer((*services, *SERVICES))
 

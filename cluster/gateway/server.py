@@ -28,9 +28,9 @@ from cluster.gateway.grpc_errors import explained
 from cluster.gateway.http_port import SharedPort
 from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
-from cluster.gateway.open_to_all import OpenToAll
 from cluster.gateway.refusing import crowded, without_tls
-from cluster.gateway.session import STOPPING, Clock, Surroundings
+from cluster.gateway.session import STOPPING, Clock, Dependencies
+from cluster.gateway.unauthenticated_streams import UnauthenticatedStreamLimiter
 from cluster.http2.server import Http2Server
 from cluster.logs import log_event
 from cluster.session.spreading import RULES, SpreadRules, clients_to_move
@@ -82,7 +82,7 @@ class Gateway:
         tls: ssl.SSLContext | None = None,
         access: Callable[[], Access] | None = None,
         names: Collection[str] = ("127.0.0.1", "localhost"),
-        surroundings: Callable[[], Surroundings] = Surroundings,
+        dependencies: Callable[[], Dependencies] = Dependencies,
         origins: Collection[str] = (),
         metrics: Callable[[], App] | None = None,
     ) -> None:
@@ -94,9 +94,9 @@ class Gateway:
         self._also = also
         self._tls = tls
         self._random = randomness or random.Random()
-        self._entrance = at = Entrance(backend, identity or InsecureHeader(host), limits, clock_ms, surroundings, self._random)
+        self._entrance = at = Entrance(backend, identity or InsecureHeader(host), limits, clock_ms, dependencies, self._random)
         access = access or (lambda: NO_ACCESS)
-        services, places = (documents.SERVICE, admin.SERVICE), OpenToAll()
+        services, places = (documents.SERVICE, admin.SERVICE), UnauthenticatedStreamLimiter()
         self._documents = documents.DocumentService(at)
         self._health = health.Health(at.backend, services, places)
         self._http = SharedPort(at, None if tls is None else names, origins, access, metrics)

@@ -48,7 +48,7 @@ from cluster.session.operations import Delta, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
 
 if TYPE_CHECKING:
-    from cluster.gateway.stream_proof import StreamProof
+    from cluster.gateway.stream_token import StreamToken
 
 _encode = msgspec.json.encode
 
@@ -57,7 +57,7 @@ Clock = Callable[[], int]
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class Dependencies:
     """What a client is told about the cluster. gateways: addresses of other nodes, where it can go on when this one fails.
 
     nodes: addresses of all nodes, dead ones too: their pages may connect here.
@@ -134,10 +134,10 @@ class Session:
     def open(
         self,
         first: wire.SessionRequest,
-        surroundings: Surroundings,
+        dependencies: Dependencies,
         arrived: Callable[[], None],
         failed: Callable[[ClusterError], None],
-        proof: StreamProof | None = None,
+        proof: StreamToken | None = None,
     ) -> wire.SessionResponse:
         """Begin over a connection, or go on over another one, with its first frame. Returns what the client is told first, see
         `opened`. `take` has to follow, for the frame's operations.
@@ -153,9 +153,9 @@ class Session:
             self._stream = self._backend.open(self._deliver, self._principal)
         else:
             self.lost()
-        return self.opened(surroundings, proof)
+        return self.opened(dependencies, proof)
 
-    def opened(self, surroundings: Surroundings, proof: StreamProof | None) -> wire.SessionResponse:
+    def opened(self, dependencies: Dependencies, proof: StreamToken | None) -> wire.SessionResponse:
         """What the client is told when the session begins, and after each newer token. proof: None without a token."""
         limits, now_ms = self._limits, self._clock_ms()
         opened = wire.Opened(
@@ -167,8 +167,8 @@ class Session:
             time_ms=now_ms,
             takes_runs=True,
             takes_users=True,
-            gateways=surroundings.gateways,
-            cluster_id=surroundings.cluster_id,
+            gateways=dependencies.gateways,
+            cluster_id=dependencies.cluster_id,
             principal=self._principal,
             token_expires_ms=0 if proof is None else proof.expires_ms(now_ms),
         )

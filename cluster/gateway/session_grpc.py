@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 
 from cluster.errors import InvalidRequest
+from cluster.gateway.anonymous_throttle import AnonymousSessionThrottle
 from cluster.gateway.entrance import Entrance
 from cluster.gateway.events import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
-from cluster.gateway.rations import Rations
 from cluster.gateway.session import MOVING_S, Session, goaway
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.http2.call import Call
 from cluster.http2.lined_call import LinedCall
 from cluster.session.spreading import BALANCING
@@ -22,14 +22,14 @@ from cluster.v1 import documents_pb2 as wire
 class GrpcSession(GrpcStream):
     """One stream. `run` serves it from the first frame to the end."""
 
-    def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamProof | None) -> None:
+    def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamToken | None) -> None:
         super().__init__(entrance.limits, call)
         self._proof = proof
-        self._surroundings = entrance.surroundings
+        self._dependencies = entrance.dependencies
         self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
         self._backlog = call.backlog if isinstance(call, LinedCall) else None
         """If the caller has no account."""
-        self._rations = None if self._backlog is None else Rations(self._session, self._backlog)
+        self._throttle = None if self._backlog is None else AnonymousSessionThrottle(self._session, self._backlog)
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
         """Sends the client elsewhere, and is not written yet."""
@@ -42,7 +42,7 @@ class GrpcSession(GrpcStream):
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""
         with contextlib.closing(self._session):
             first = await self._first_frame()
-            await self._greet(self._session.open(first, self._surroundings(), self._arrived.set, self._end, self._proof))
+            await self._greet(self._session.open(first, self._dependencies(), self._arrived.set, self._end, self._proof))
             await self._serve(first)
 
     async def _greet(self, opened: wire.SessionResponse) -> None:
@@ -65,14 +65,14 @@ class GrpcSession(GrpcStream):
         finally:
             for task in tasks:
                 task.cancel()
-            if self._backlog is not None and self._rations is not None:
+            if self._backlog is not None and self._throttle is not None:
                 self._backlog.wakes.discard(self._drained.set)
-                self._rations.close()
+                self._throttle.close()
         self._raise_error_of(tasks)
 
     def leave(self, reason: str) -> None:
         """Tell the client to use another gateway, and end the stream when that is written."""
-        self._goodbye = goaway(reason, self._surroundings().gateways)
+        self._goodbye = goaway(reason, self._dependencies().gateways)
         self._end_soon()
 
     def send_on(self, gateway: str) -> None:
@@ -104,21 +104,21 @@ class GrpcSession(GrpcStream):
                 self._proof.renew(frame.token)
                 self._renewed = True
                 self._arrived.set()
-            if self._rations is None:
+            if self._throttle is None:
                 self._session.take(frame)
             else:
-                await self._ration(self._rations, frame)
+                await self._ration(self._throttle, frame)
             frame = await self._call.read()
         self._reading_done = True
         self._arrived.set()
 
-    async def _ration(self, rations: Rations, frame: wire.SessionRequest) -> None:
-        rations.put(frame)
-        rations.go_on()
-        while not rations.is_empty:
+    async def _ration(self, throttle: AnonymousSessionThrottle, frame: wire.SessionRequest) -> None:
+        throttle.put(frame)
+        throttle.go_on()
+        while not throttle.is_empty:
             self._drained.clear()
             await self._drained.wait()
-            rations.go_on()
+            throttle.go_on()
 
     async def _write(self) -> None:
         session = self._session
@@ -132,18 +132,18 @@ class GrpcSession(GrpcStream):
                 frame = wire.SessionResponse()
                 encode_events(frame, events, runs=session.takes_runs)
                 del events  # or a large view is here three times while the client does not read
-                if self._rations is not None:
-                    self._rations.count()
+                if self._throttle is not None:
+                    self._throttle.count()
                 await self._write_frame(frame)
                 del frame
                 session.written(size)
-                if self._rations is not None:
-                    self._rations.count()
+                if self._throttle is not None:
+                    self._throttle.count()
                 if not session.crowded:
                     self._drained.set()
             if self._renewed and self._proof is not None:
                 self._renewed = False
-                await self._write_frame(session.opened(self._surroundings(), self._proof))
+                await self._write_frame(session.opened(self._dependencies(), self._proof))
             if self._goodbye is not None:
                 goodbye, self._goodbye = self._goodbye, None
                 await self._write_frame(goodbye)

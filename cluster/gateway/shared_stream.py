@@ -31,7 +31,7 @@ from cluster.gateway.grpc_errors import fill_error, internal_failure
 from cluster.gateway.grpc_stream import GrpcStream
 from cluster.gateway.identity import PRINCIPAL_METADATA, host_of
 from cluster.gateway.session import MOVING_S, OVERLOADED_RETRY_MS, Session, goaway
-from cluster.gateway.stream_proof import StreamProof, proven
+from cluster.gateway.stream_token import StreamToken, proven
 from cluster.gateway.token_identity import TOKEN_METADATA
 from cluster.http2.call import Call
 from cluster.session.failures import failure_of
@@ -75,7 +75,7 @@ class SharedUser:
         self.since_s = now_s
         """When the user came, or was last asked to go elsewhere."""
         self._session: Session | None = None
-        self._proof: StreamProof | None = None
+        self._proof: StreamToken | None = None
         self._held: deque[bytes] = deque()
         """Requests that came while much waited for this user."""
         self._held_bytes = 0
@@ -102,7 +102,7 @@ class SharedUser:
             raise PermissionDenied("only users with an account share a stream: call `Session`")
         stream.prove()
         session = self._session = Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
-        self._greet(session.open(part.request, at.surroundings(), self._arrived, self.end, self._proof))
+        self._greet(session.open(part.request, at.dependencies(), self._arrived, self.end, self._proof))
         session.take(part.request)
 
     def _greet(self, opened: wire.SessionResponse) -> None:
@@ -130,7 +130,7 @@ class SharedUser:
             return
         if request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(session.opened(self._stream.entrance.surroundings(), self._proof))
+            self._greet(session.opened(self._stream.entrance.dependencies(), self._proof))
         session.take(request)
 
     def fill(self, frame: wire.SessionsResponse, taken: int) -> int:
@@ -259,7 +259,7 @@ class SharedStream(GrpcStream):
     def leave(self, reason: str) -> None:
         """Tell all users to use another gateway, and end the stream when that is written."""
         self._leaving = True
-        told = goaway(reason, self.entrance.surroundings().gateways)
+        told = goaway(reason, self.entrance.dependencies().gateways)
         for user in self._users.values():
             user.goodbye = told
             user.leave()

@@ -17,7 +17,7 @@ from cluster.gateway import audit
 from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, client_principal, host_of
 
 if TYPE_CHECKING:
-    from cluster.gateway.stream_proof import StreamProof
+    from cluster.gateway.stream_token import StreamToken
     from cluster.security.tokens import Token, TokenSigner, TokenVerifier
 
 TOKEN_METADATA: Final = "authorization"
@@ -60,7 +60,7 @@ class TokenIdentity:
         self.access = access
         self._removed = removed
         self._clock_s = clock_s
-        self.streams: set[StreamProof] = set()
+        self.streams: set[StreamToken] = set()
         """Those that are open."""
         self._known_access: Access | None = None
         self._authorities: dict[str, frozenset[str]] = {}
@@ -184,9 +184,9 @@ class TokenIdentity:
             return
         heard = [each for each in access.authorities if each.anonymous != ()]
         self._authorities = {NODE_AUTHORITY: frozenset()} | {each.name: frozenset(each.spaces) for each in heard}
-        open_to_all = next((each for each in heard if each.anonymous), None)
-        self._anyone = f"{ANYONE}@{open_to_all.name}" if open_to_all is not None else ""
-        self._open_spaces = frozenset(open_to_all.spaces) if open_to_all is not None else frozenset()
+        unauthenticated_streams = next((each for each in heard if each.anonymous), None)
+        self._anyone = f"{ANYONE}@{unauthenticated_streams.name}" if unauthenticated_streams is not None else ""
+        self._open_spaces = frozenset(unauthenticated_streams.spaces) if unauthenticated_streams is not None else frozenset()
         self._revoked = {each.principal: each.until_s for each in access.revocations}
         self._delegates = access.delegates
         self._with_role = frozenset(each.principal for each in access.grants)

@@ -32,15 +32,15 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.gateway import audit, frames, websocket_protocol
+from cluster.gateway.anonymous_throttle import AnonymousSessionThrottle
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, has_account
 from cluster.gateway.grpc_errors import internal_failure
 from cluster.gateway.guard import Headers, Site, crowded, note_refusal
 from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, host_of, whole_name
 from cluster.gateway.limits import Limits
-from cluster.gateway.rations import Rations
-from cluster.gateway.session import MOVING_S, Clock, Session, Surroundings, goaway
-from cluster.gateway.stream_proof import StreamProof, proven
+from cluster.gateway.session import MOVING_S, Clock, Dependencies, Session, goaway
+from cluster.gateway.stream_token import StreamToken, proven
 from cluster.gateway.token_identity import MISSING, TokenIdentity
 from cluster.http2.link import taken_since
 from cluster.http2.protocol import peer_name
@@ -121,7 +121,7 @@ class WebSocketSessions:
         limits: Limits,
         identity: Identity,
         clock_ms: Clock,
-        surroundings: Callable[[], Surroundings],
+        dependencies: Callable[[], Dependencies],
         site: Site,
         unfinished: Unfinished | None = None,
         *,
@@ -133,7 +133,7 @@ class WebSocketSessions:
         self.limits = limits_of_browsers(limits)
         self.identity = identity
         self.clock_ms = clock_ms
-        self.surroundings = surroundings
+        self.dependencies = dependencies
         self._site = site
         self.connections: set[WebSocketConnection] = set()
         self._resumable: dict[bytes, WebSocketConnection] = {}
@@ -156,7 +156,7 @@ class WebSocketSessions:
         connection.stays = self._stays(headers)
         self.connections.add(connection)
         try:
-            if not self._site.is_open_to(headers, self.surroundings().nodes):
+            if not self._site.is_open_to(headers, self.dependencies().nodes):
                 connection.site = b" ".join([value for name, value in headers if name == b"origin"]).decode("latin-1")
                 self.spaces_open_to(connection.site)
             if len(self.connections) > self.limits.sockets_max:
@@ -176,7 +176,7 @@ class WebSocketSessions:
 
     def spaces_open_to(self, site: str) -> frozenset[str]:
         """The spaces whose owners let in the pages of another site. Raises PermissionDenied if there are none."""
-        spaces = self.surroundings().sites.get(site)
+        spaces = self.dependencies().sites.get(site)
         if spaces is None:
             raise PermissionDenied("pages of this site may not connect: the setting http_origins lists those that may")
         return spaces
@@ -232,7 +232,7 @@ class WebSocketConnection:
         self._held_bytes = 0
         """Counted there, of a message that is not whole."""
         self._backlog: Backlog | None = None
-        self._rations: Rations | None = None
+        self._throttle: AnonymousSessionThrottle | None = None
         """Once a client without an account has a session."""
         self._session: Session | None = None
         self._caller: Caller | None = None
@@ -248,7 +248,7 @@ class WebSocketConnection:
         self._taken = 0
         """Bytes that the client had taken then."""
         self._timer = self._loop.call_later(self._limits.open_timeout_ms / 1000, self._not_opened)
-        self._proof: StreamProof | None = None
+        self._proof: StreamToken | None = None
         transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
 
     # -- what the transport tells ------------------------------------------------------------------------------------
@@ -263,8 +263,8 @@ class WebSocketConnection:
         try:
             for text in self._incoming.receive(data):
                 self._take(text)
-            if self._rations is not None and not self._over:
-                self._ration(self._rations)
+            if self._throttle is not None and not self._over:
+                self._ration(self._throttle)
             if self._incoming.held_bytes != self._held_bytes:
                 self._hold(self._incoming.held_bytes)
             if answers := self._incoming.answers():
@@ -285,16 +285,16 @@ class WebSocketConnection:
             self._taking = False
         self._flush()
 
-    def _ration(self, rations: Rations) -> None:
-        rations.go_on()
-        if rations.is_full:
+    def _ration(self, throttle: AnonymousSessionThrottle) -> None:
+        throttle.go_on()
+        if throttle.is_full:
             self._transport.pause_reading()
         elif self._writable and not self._transport.is_closing():
             self._transport.resume_reading()
 
     def _count(self) -> None:
         """Go on with what waits for room, if there is some now. That is as if it had just come."""
-        if self._rations is not None and not self._over and self._rations.count():
+        if self._throttle is not None and not self._over and self._throttle.count():
             self._loop.call_soon(self.data_received, b"")
 
     def _hold(self, size: int) -> None:
@@ -319,7 +319,7 @@ class WebSocketConnection:
             return
         self._writable = True
         if not self._transport.is_closing():
-            if self._rations is None or not self._rations.is_full:
+            if self._throttle is None or not self._throttle.is_full:
                 self._transport.resume_reading()
             self._flush()
 
@@ -366,11 +366,11 @@ class WebSocketConnection:
             raise InvalidRequest("only the first frame has metadata; a newer token is the member `token`")
         elif request.token and self._proof is not None:
             self._proof.renew(request.token)
-            self._greet(self._session.opened(self._surroundings(), self._proof))
+            self._greet(self._session.opened(self._dependencies(), self._proof))
         elif text == frames.HELLO:
             self._write(Opcode.TEXT, frames.HELLO)
-        if self._rations is not None:
-            self._rations.put(request)
+        if self._throttle is not None:
+            self._throttle.put(request)
         elif self._session is not None:
             self._session.take(request)
 
@@ -388,8 +388,8 @@ class WebSocketConnection:
         if self._stranger is not None:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
             self._backlog.wakes.add(self._count)
-            self._transport, self._rations = self._backlog.transport, Rations(session, self._backlog)
-        self._greet(session.open(first, self._surroundings(), self._arrived, self._fail_soon, self._proof))
+            self._transport, self._throttle = self._backlog.transport, AnonymousSessionThrottle(session, self._backlog)
+        self._greet(session.open(first, self._dependencies(), self._arrived, self._fail_soon, self._proof))
         if name:
             self._name = name
             sessions.keep(name, self)
@@ -408,8 +408,8 @@ class WebSocketConnection:
         caller, self._proof = proven(identity, self.peer, given, self._disproven)
         return caller
 
-    def _surroundings(self) -> Surroundings:
-        known = self._sessions.surroundings()
+    def _dependencies(self) -> Dependencies:
+        known = self._sessions.dependencies()
         return replace(known, gateways=()) if self.stays else known
 
     def _greet(self, opened: wire.SessionResponse) -> None:
@@ -426,7 +426,7 @@ class WebSocketConnection:
             events, size = session.take_events()
             self._send(frame_of([staying(event) for event in events] if self.stays else events))
             session.written(size)
-        if self._rations is not None:
+        if self._throttle is not None:
             self._count()
 
     def _write(self, opcode: Opcode, payload: bytes) -> None:
@@ -474,7 +474,7 @@ class WebSocketConnection:
         if self._over:
             self._gone()
         else:
-            told = goaway(reason, self._surroundings().gateways if self.is_open else (), retry_after_ms)
+            told = goaway(reason, self._dependencies().gateways if self.is_open else (), retry_after_ms)
             self._write(Opcode.TEXT, frames.encode_message(told))
             self._loop.call_later(CLOSING_S, self._close, GOING.to_bytes(2, "big"))
 
@@ -522,7 +522,7 @@ class WebSocketConnection:
     def _end(self, *, returning: bool = False) -> None:
         """Nothing more is written or taken. returning: the session stays, if its client can come back."""
         self._over = True
-        self._rations = None
+        self._throttle = None
         if self._proof is not None:
             self._proof.close()
         if self._session is None:

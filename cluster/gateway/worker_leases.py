@@ -21,7 +21,7 @@ from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import InvalidRequest, TooLarge, Unavailable
 from cluster.gateway.backend import Backend, Stream
 from cluster.gateway.identity import Caller
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.http2.call import Call
 from cluster.ids import check_key, check_space
 from cluster.session.operations import Delta, Kind, Operation, Reply
@@ -68,7 +68,7 @@ _decode = msgspec.json.Decoder(_HandedOut).decode
 class Worker:
     """One stream. `run` serves it from the first frame to the end."""
 
-    def __init__(self, backend: Backend, caller: Caller, call: Call, proof: StreamProof | None = None) -> None:
+    def __init__(self, backend: Backend, caller: Caller, call: Call, proof: StreamToken | None = None) -> None:
         self._proof = proof
         self._backend = backend
         self._caller = caller

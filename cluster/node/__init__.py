@@ -6,7 +6,7 @@
 | `loop.py` | runs the turns of the pump, and carries out their writes, syncs (group commit), frames and deliveries |
 | `code_analysis.py` | does most of the work of compiling code in a thread |
 | `native_code.py` | compiles modules of WebAssembly in a child process, and keeps the result |
-| `long_steps.py` | sends heartbeats while one step of a turn takes long |
+| `stall_heartbeats.py` | sends heartbeats while one step of a turn takes long |
 | `own_clock.py` | logs that the clock of this machine is wrong |
 | `halt_log.py` | logs each halt of a replica |
 | `long_turns.py` | logs what the node did in a turn that took long |
@@ -31,10 +31,10 @@
 | `archive_reads.py` | reads there what the pump wants |
 | `retention.py` | deletes from the archive what is outdated |
 | `base_checks.py` | first reads the bases that replace it |
-| `figures.py`, `call_times.py` | what the node has, does and did, in numbers; how long clients wait for answers |
+| `node_metrics.py`, `call_times.py` | what the node has, does and did, in numbers; how long clients wait for answers |
 | `peer_packets.py` | how many packets to other nodes had to be sent again |
 | `handler_failures.py` | remembers, counts and logs failures of authors' code |
-| `labelled_figures.py` | the same of each space, shard and peer |
+| `labelled_metrics.py` | the same of each space, shard and peer |
 | `metrics.py` | these numbers for Prometheus |
 | `tracing.py`, `span_export.py` | which calls are recorded in traces; hands these to OpenTelemetry |
 | `divergence_hook.py` | test hook: makes documents diverge |

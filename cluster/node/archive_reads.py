@@ -16,10 +16,10 @@ from queue import SimpleQueue
 from typing import Any, Final
 
 from cluster.archive.objects import Download, Objects
+from cluster.core.archiving.archiver import Archiver
 from cluster.errors import Unavailable
 from cluster.node.loop import NodeLoop
 from cluster.node.object_store import ObjectStore
-from cluster.pump.archiving.archiver import Archiver
 
 THREADS: Final = 8
 """Objects that are read at a time. Almost all of the time goes by until the store answers."""

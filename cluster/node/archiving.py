@@ -17,11 +17,11 @@ from typing import Final
 
 from cluster.archive.names import IDENTITY
 from cluster.archive.objects import Upload
+from cluster.core.archiving.archiver import Archiver
 from cluster.errors import ClusterError, Unavailable
 from cluster.logs import log_event
 from cluster.node.loop import NodeLoop
 from cluster.node.object_store import Created, ObjectStore
-from cluster.pump.archiving.archiver import Archiver
 
 ARCHIVE_PROTOCOL_VERSION: Final = 2
 """The first protocol version whose nodes understand how far the archive is."""

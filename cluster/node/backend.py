@@ -28,24 +28,24 @@ class NodeStream:
         self._number = loop.open_stream(deliver)
 
     def submit(self, operations: list[Operation]) -> None:
-        self._loop.on_client(lambda: self._loop.pump.submit(self._number, operations, monotonic_ms()))
+        self._loop.on_client(lambda: self._loop.core.submit(self._number, operations, monotonic_ms()))
 
     def grant(self, watch: int, credit_bytes: int) -> None:
-        self._loop.on_client(lambda: self._loop.pump.streams.grant(self._number, watch, credit_bytes))
+        self._loop.on_client(lambda: self._loop.core.streams.grant(self._number, watch, credit_bytes))
 
     def submit_to(self, part: int, operation: Operation) -> None:
         """See `cluster.gateway.backend.Stream`: a part is a shard here."""
-        self._loop.pump.streams.submit_to(self._number, ShardId(part), operation, monotonic_ms())
+        self._loop.core.streams.submit_to(self._number, ShardId(part), operation, monotonic_ms())
         self._loop.wake()
 
     def submit_to_node(self, node: NodeId, operation: Operation) -> None:
         """Submit a call of an operator to a node, whatever it leads."""
-        self._loop.pump.streams.submit_to_node(self._number, node, operation, monotonic_ms())
+        self._loop.core.streams.submit_to_node(self._number, node, operation, monotonic_ms())
         self._loop.wake()
 
     def connection(self, principal: str, watch: int) -> str:
         """See `cluster.gateway.backend.Stream`."""
-        return connection_name(Principal.parse(principal), (self._loop.pump.router.node, self._number), watch)
+        return connection_name(Principal.parse(principal), (self._loop.core.router.node, self._number), watch)
 
     def close(self) -> None:
         self._loop.close_stream(self._number)
@@ -93,7 +93,7 @@ class NodeBackend:
 
     @property
     def parts(self) -> list[int]:
-        return [shard.shard for shard in self._loop.pump.router.map.shards if shard.shard != SYSTEM_SHARD]
+        return [shard.shard for shard in self._loop.core.router.map.shards if shard.shard != SYSTEM_SHARD]
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
         if node:

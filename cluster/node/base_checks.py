@@ -13,7 +13,7 @@ from cluster.archive.bases import BaseEnd
 from cluster.archive.names import BaseName, code_name
 from cluster.errors import ArchiveDamaged
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Base
+from cluster.restore.restore_source import Base
 from cluster.restore.stubs import Stub, check_packs, needs_comparison
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.system.program import SYSTEM_CODE

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, TypeVar
 
+from cluster.core.deploy.analyses import AnalysedLoader
 from cluster.documents.deploy.analysis import analyse
 from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.loader import Loadable, is_loaded
@@ -21,7 +22,6 @@ from cluster.errors import ClusterError, CodeMissing
 from cluster.logs import log_event
 from cluster.node.loop import NodeLoop
 from cluster.node.native_code import NativeCode
-from cluster.pump.deploy.analyses import AnalysedLoader
 
 SWITCH_S: Final = 0.0005
 """Python's default is ten times as long."""

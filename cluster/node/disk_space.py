@@ -1,10 +1,12 @@
 """Knows how much room the disk has, and what this node may still write.
 
-    room < disk_free_bytes_min    The node refuses commands (`cluster.pump.clients.routes`), and `cluster.placement.leaders`
-                                  gives its leaderships to others. It cuts its logs (`cluster.pump.replicas.old_logs`), and the
+    room < disk_free_bytes_min    The node refuses commands (`cluster.core.clients.routes`), and `cluster.placement.leaders`
+                                  gives its leaderships to others. It cuts its logs (`cluster.core.replicas.log_retention`),
+                                  and the
                                   storage engine gives back the room of what is deleted (`RocksEngine.reclaim`).
-    room < 2 * the reserve        It takes no snapshots either, proposes no commands (`Pump.set_room`), and takes entries only
-                                  if a shard needs them, a part of the room at a time (`Pump.take_entries`).
+    room < 2 * the reserve        It takes no snapshots either, proposes no commands (`NodeCore.set_room`), and takes entries
+    only
+                                  if a shard needs them, a part of the room at a time (`NodeCore.take_entries`).
     room < the reserve / 2        It takes no commands in entries, and applies none unless a client needs that.
     a write does not fit          The storage engine writes to its reserve, which is enough for votes
                                   (`cluster.storage.reserve_log`).

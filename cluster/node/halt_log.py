@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import logging
 
+from cluster.core.node_core import NodeCore
 from cluster.ids import NodeId, ShardId
 from cluster.logs import log_event
-from cluster.pump.pump import Pump
 
 _log = logging.getLogger(__name__)
 
 
 class HaltLog:
-    """See `cluster.pump.containment.Reporter`."""
+    """See `cluster.core.containment.Reporter`."""
 
-    def attach(self, pump: Pump) -> None:
+    def attach(self, core: NodeCore) -> None:
         """Log the halts of a pump, also those that it found when it opened its replicas. From now on it contains exceptions."""
-        pump.containment.reporter = self
-        for replica in pump.replicas.values():
-            pump.failures.look_at(replica)
-        for shard, record in pump.lost.items():
+        core.containment.reporter = self
+        for replica in core.replicas.values():
+            core.failures.look_at(replica)
+        for shard, record in core.lost.items():
             self.halted(shard, record.why, None)
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:

@@ -25,7 +25,7 @@ LONG_TURN_MS = 500.0
 """A longer turn is logged. It is seen at least once, because the thread looks more often."""
 LOGGED_EVERY_MS = 10_000.0
 """At most one line in this time. It says how many long turns had none since the last one."""
-_WORK = tuple(f"{PACKAGE}.{folder}." for folder in ("shard", "pump", "storage", "node"))
+_WORK = tuple(f"{PACKAGE}.{folder}." for folder in ("shard", "core", "storage", "node"))
 """The modules whose functions say what a node does. Those of `cluster.documents` work for all of them."""
 _log = logging.getLogger(__name__)
 

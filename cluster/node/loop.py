@@ -18,23 +18,23 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from cluster.core.alone import run_alone
+from cluster.core.lanes import Lane
+from cluster.core.node_core import NodeCore
+from cluster.core.outbox import Ready
 from cluster.errors import IdentityFenced, Overloaded, StorageError, StorageFull, TooLarge, Unavailable
 from cluster.ids import NodeId
 from cluster.logs import log_event
 from cluster.node.call_times import CallTimes
 from cluster.node.disk_space import DiskSpace
 from cluster.node.guard import Guard
-from cluster.node.long_steps import LongSteps
 from cluster.node.long_turns import LongTurns
-from cluster.pump.alone import run_alone
-from cluster.pump.lanes import Lane
-from cluster.pump.outbox import Output
-from cluster.pump.pump import Pump
+from cluster.node.stall_heartbeats import StallHeartbeater
 from cluster.raft.effects import Loss
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.messages.divergence import Remedy
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.storage.engine import Batch, Engine
 from cluster.transport.peer import PeerTransport
 
@@ -100,23 +100,23 @@ class NodeLoop:
 
     def __init__(
         self,
-        pump: Pump,
+        core: NodeCore,
         engine: Engine,
         transport: PeerTransport,
         fsync_mode: str,
         disk: DiskSpace,
         fatal: Callable[[BaseException], None],
-        long_steps: LongSteps,
+        stall_heartbeats: StallHeartbeater,
         guard: Guard,
     ) -> None:
-        self.pump = pump
-        self.long_steps = long_steps
+        self.core = core
+        self.stall_heartbeats = stall_heartbeats
         self._long_turns = LongTurns()
         self._turn_cpu_s = 0.0
         """The processor time of this thread when the turn began."""
-        pump.directory.work.clock = time.perf_counter
-        pump.directory.work.computed_s = lambda: time.thread_time() - self._turn_cpu_s
-        long_steps.on_look = self._long_turns.look
+        core.directory.work.clock = time.perf_counter
+        core.directory.work.computed_s = lambda: time.thread_time() - self._turn_cpu_s
+        stall_heartbeats.on_look = self._long_turns.look
         self.syncs = 0
         self.sync_ms = 0.2
         """Of inline syncs, smoothed: see INLINE_PROBE_EVERY."""
@@ -156,8 +156,8 @@ class NodeLoop:
         self._disk = disk
         self.on_turn: list[Callable[[], None]] = []
         """Called after each turn."""
-        self._decisions_version = -1
-        self.on_decisions: Callable[[], None] = lambda: None
+        self._metadata_version = -1
+        self.on_metadata: Callable[[], None] = lambda: None
         """Called after a turn in which this node got new decisions of the cluster."""
         self.on_heartbeats: Callable[[], None] = lambda: None
         """Called when a round of heartbeats was sent."""
@@ -177,10 +177,10 @@ class NodeLoop:
         if self._stopped:
             return
         try:
-            self.pump.on_frame(node, lane, frame, monotonic_ms())
+            self.core.on_frame(node, lane, frame, monotonic_ms())
         except Exception as error:
             self._fail(error)
-        if not self._scheduled and self.pump.calls_for_turn:
+        if not self._scheduled and self.core.calls_for_turn:
             self.wake()
 
     def on_connected(self, node: NodeId, boot_generation: int) -> None:
@@ -188,17 +188,17 @@ class NodeLoop:
             "connected to %(peer)s (boot %(boot)d)",
             log_event("peer_connected", peer=node, boot=boot_generation),
         )
-        self._handle(lambda: self.pump.on_connected(node, monotonic_ms()))
+        self._handle(lambda: self.core.on_connected(node, monotonic_ms()))
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
         why = "its process is gone" if refused else "connection broke"
-        level = logging.WARNING if node in self.pump.connected else logging.INFO  # at the start, others may not run yet
+        level = logging.WARNING if node in self.core.connected else logging.INFO  # at the start, others may not run yet
         _log.log(level, "lost %(peer)s (%(why)s)", log_event("peer_lost", peer=node, gone=refused, why=why))
-        self._handle(lambda: self.pump.on_disconnected(node, refused, monotonic_ms()))
+        self._handle(lambda: self.core.on_disconnected(node, refused, monotonic_ms()))
 
     def on_analysed(self, code_hash: bytes) -> None:
         """The pump's loader can compile this code now."""
-        self._handle(lambda: self.run_long(lambda: self.pump.on_analysed(code_hash, monotonic_ms())))
+        self._handle(lambda: self.run_long(lambda: self.core.on_analysed(code_hash, monotonic_ms())))
 
     def on_stored(self, answer: Callable[[float], None]) -> None:
         """The archive's store took an object, gave one, or did not. answer: tells the pump, given the time."""
@@ -215,18 +215,18 @@ class NodeLoop:
         self.wake()
 
     def open_stream(self, deliver: Callable[[list[Reply | Delta]], None]) -> int:
-        stream = self.pump.streams.open()
+        stream = self.core.streams.open()
         self._deliver[stream] = deliver
         return stream
 
     def close_stream(self, stream: int) -> None:
         if self._deliver.pop(stream, None) is not None:
-            self.pump.close_stream(stream)
+            self.core.close_stream(stream)
             self.wake()
 
     def answer_control(self, stream: StreamKey, reply: Reply) -> None:
         """Answer a call that `on_control` got."""
-        self.pump.control.answer(stream, reply)
+        self.core.control.answer(stream, reply)
         self.wake()
 
     def _refuse_control(self, stream: StreamKey, operation: Operation) -> None:
@@ -246,7 +246,7 @@ class NodeLoop:
 
     def stop(self) -> None:
         self._stopped = True
-        self.long_steps.stop()
+        self.stall_heartbeats.stop()
         if self._timer is not None:
             self._timer.cancel()
         self._thread.shutdown(wait=True)
@@ -277,48 +277,48 @@ class NodeLoop:
             self._fail(error)
 
     def _run_turn(self) -> None:
-        pump = self.pump
+        core = self.core
         now_ms = self._awake_ms = monotonic_ms()
         self._turn_cpu_s = time.thread_time()
         self._long_turns.begin(now_ms)
-        round_before = pump.liveness.round
+        round_before = core.liveness.round
         self.turns += 1
         self._delivered = False
         if self._disk.is_due(now_ms):
             self.look_at_disk(now_ms)
         if self._sync_first:
             self._sync_first = False
-            if pump.needs_sync and not self._syncing:
+            if core.needs_sync and not self._syncing:
                 self._sync_now()
-        if pump.has_unwritten:
-            self._carry_out(self._compute(pump.flush))
-        if not pump.peers and not self._syncing and self._sync_inline:
+        if core.has_unwritten:
+            self._carry_out(self._compute(core.flush))
+        if not core.peers and not self._syncing and self._sync_inline:
             self._run_alone(now_ms + CHAIN_MS)
         else:
-            self._carry_out(self._compute(lambda now_ms: pump.step(now_ms, _wall_ms())))
-            if pump.needs_sync and not self._syncing:
+            self._carry_out(self._compute(lambda now_ms: core.step(now_ms, _wall_ms())))
+            if core.needs_sync and not self._syncing:
                 if self._sync_inline or monotonic_ms() - now_ms > STALL_MS_MIN:
                     self._sync_now()
                 else:
                     self._sync_in_thread()
-            self._carry_out(self._compute(pump.apply))
-        if pump.control:
-            for stream, operation in pump.control.take():
+            self._carry_out(self._compute(core.apply))
+        if core.control:
+            for stream, operation in core.control.take():
                 self.on_control(stream, operation)
-        if pump.leader_changes:
+        if core.leader_changes:
             self._log_leaders()
-        if pump.aborts.news:
+        if core.aborts.news:
             self._log_parked()
-        if pump.divergences.reports.news:
+        if core.divergences.reports.news:
             self._log_divergences()
-        if pump.directory.decisions.version != self._decisions_version:
-            self._decisions_version = pump.directory.decisions.version
-            self.on_decisions()
-        if pump.fenced:
-            raise IdentityFenced(pump.fenced)
+        if core.directory.metadata.version != self._metadata_version:
+            self._metadata_version = core.directory.metadata.version
+            self.on_metadata()
+        if core.fenced:
+            raise IdentityFenced(core.fenced)
         if self.turns % YOUNG_COLLECTION_EVERY_TURNS == 0:
             self._collect_young()
-        if pump.liveness.round != round_before:
+        if core.liveness.round != round_before:
             self.on_heartbeats()
         for begin in self.on_turn:
             begin()
@@ -326,15 +326,15 @@ class NodeLoop:
         self._end_turn(now_ms)
 
     def _run_alone(self, ends_ms: float) -> None:
-        """See `cluster.pump.alone`."""
-        held, needs_sync = run_alone(self.pump, self._compute, _wall_ms, self.write, lambda: monotonic_ms() >= ends_ms)
+        """See `cluster.core.alone`."""
+        held, needs_sync = run_alone(self.core, self._compute, _wall_ms, self.write, lambda: monotonic_ms() >= ends_ms)
         if needs_sync:
             self._sync()
         self._carry_out(held)
 
     def look_at_disk(self, now_ms: float) -> None:
         """Tell the pump what the disk has room for. It must know that before it gets the first frame, which may be large."""
-        disk, pump = self._disk, self.pump
+        disk, core = self._disk, self.core
         before = disk.refusal
         disk.look(now_ms)
         if bool(disk.refusal) != bool(before):
@@ -342,11 +342,11 @@ class NodeLoop:
                 "%(told)s",
                 log_event("disk_room", full=bool(disk.refusal), told=disk.refusal or "the disk has room for commands again"),
             )
-        pump.routes.storage_full = disk.refusal
-        pump.routes.full_nodes = pump.placement.controller.full_nodes()
-        pump.set_room(disk.exhausted, now_ms)
-        pump.take_entries(disk.entries_bytes, now_ms)
-        pump.short_of_room = disk.may_tidy
+        core.routes.storage_full = disk.refusal
+        core.routes.full_nodes = core.placement.controller.full_nodes()
+        core.set_room(disk.exhausted, now_ms)
+        core.take_entries(disk.entries_bytes, now_ms)
+        core.short_of_room = disk.may_tidy
 
     def run_long(self, work: Callable[[], Result]) -> Result:
         """Do something outside of a turn that may take long, such as compiling code. Heartbeats go on, as in a turn."""
@@ -361,7 +361,7 @@ class NodeLoop:
         """Tell everybody who judges others by their silence if this node has just stood still."""
         ended_ms = monotonic_ms()
         self._long_turns.end(ended_ms)
-        self.pump.directory.work.turned((ended_ms - began_ms) / 1000)
+        self.core.directory.work.turned((ended_ms - began_ms) / 1000)
         if ended_ms - began_ms > STALL_MS_MIN:
             self._note_standstill(ended_ms)
             self._catching_up = ITERATIONS_TO_CATCH_UP
@@ -371,22 +371,22 @@ class NodeLoop:
     def _compute(self, step: Callable[[float], Result]) -> Result:
         """Run a step. If it takes long, another thread sends heartbeats meanwhile."""
         began_ms = monotonic_ms()
-        self.long_steps.begin(began_ms, self.pump.liveness.repeatable)
+        self.stall_heartbeats.begin(began_ms, self.core.liveness.repeatable)
         self._guard.begin_step()
         try:
             return step(began_ms)
         finally:
             self._guard.end_step()
-            self.long_steps.end()
+            self.stall_heartbeats.end()
             self._note_standstill(monotonic_ms())
 
     def _note_standstill(self, now_ms: float) -> None:
         if now_ms - self._awake_ms > STALL_MS_MIN:
-            self.pump.stood_still(self._awake_ms, now_ms)
+            self.core.stood_still(self._awake_ms, now_ms)
             self._awake_ms = now_ms
 
     def _log_leaders(self) -> None:
-        changes, self.pump.leader_changes = self.pump.leader_changes, []
+        changes, self.core.leader_changes = self.core.leader_changes, []
         if len(changes) > LEADER_CHANGES_LOGGED_MAX:
             counts = Counter((leader, loss) for _, _, leader, loss in changes)
             for (leader, loss), count in counts.items():
@@ -405,7 +405,7 @@ class NodeLoop:
             _log.info(f"{where}: %(leader)s leads: %(loss)s", log_event("leader_changed", leader=leader, **about, **why))
 
     def _log_parked(self) -> None:
-        news, self.pump.aborts.news = self.pump.aborts.news, []
+        news, self.core.aborts.news = self.core.aborts.news, []
         for shard, parked in news:
             about = {"shard": shard, "entry": parked.command.entry, "document": str(parked.id), "limit": parked.cause.limit}
             _log.warning(
@@ -418,7 +418,7 @@ class NodeLoop:
 
         Invariant: a line names a field as its class declares it, and nothing below it. Keys of a private table are values too.
         """
-        reports = self.pump.divergences.reports
+        reports = self.core.divergences.reports
         news, reports.news = reports.news, []
         for report in news:
             _log.log(
@@ -434,9 +434,9 @@ class NodeLoop:
         return self.sync_ms < INLINE_SYNC_MS_MAX or self.syncs % INLINE_PROBE_EVERY == 0
 
     def _sync_now(self) -> None:
-        write = self.pump.written
+        write = self.core.written
         self._sync()
-        self._carry_out(self._compute(lambda now_ms: self.pump.persisted(write, now_ms)))
+        self._carry_out(self._compute(lambda now_ms: self.core.persisted(write, now_ms)))
 
     def _sync(self) -> None:
         """Sync the disk within the event loop."""
@@ -455,7 +455,7 @@ class NodeLoop:
 
     def _sync_in_thread(self) -> None:
         self._syncing = True
-        write = self.pump.written
+        write = self.core.written
         future = self._loop.run_in_executor(self._thread, self._timed_sync)
         future.add_done_callback(lambda done: self._on_thread_synced(done, write))
 
@@ -475,12 +475,12 @@ class NodeLoop:
             return
         try:
             self._count_sync(done.result())
-            self._carry_out(self._compute(lambda now_ms: self.pump.persisted(write, now_ms)))
+            self._carry_out(self._compute(lambda now_ms: self.core.persisted(write, now_ms)))
         except Exception as failure:
             self._fail(failure)
         self.wake()
 
-    def _carry_out(self, output: Output) -> None:
+    def _carry_out(self, output: Ready) -> None:
         """Send frames, write the batch, deliver to clients, in this order.
 
         Followers get entries before this node writes them (Raft thesis 10.2.1). What must wait for this node's disk is not in
@@ -492,7 +492,7 @@ class NodeLoop:
             for node, lane, frame in output.frames:
                 if (node, lane) not in refused and not self._send(node, lane, frame):
                     refused.add((node, lane))
-                    self.pump.on_frame_lost(node, lane, monotonic_ms())
+                    self.core.on_frame_lost(node, lane, monotonic_ms())
             self._transport.flush()
         if output.write and output.batch:
             self.write(output.batch)
@@ -505,7 +505,7 @@ class NodeLoop:
                 try:
                     deliver(events)
                 except Exception as error:
-                    self.pump.streams.fail(stream, error, events)
+                    self.core.streams.fail(stream, error, events)
                     self.wake()
                 self._delivered = True
 
@@ -533,13 +533,13 @@ class NodeLoop:
 
     def _schedule(self) -> None:
         """Run the next turn at once if there is work, else when something is due."""
-        if self.pump.busy or (self.pump.needs_sync and not self._syncing):
+        if self.core.busy or (self.core.needs_sync and not self._syncing):
             if self._delivered:
                 self._catching_up = ITERATIONS_TO_ANSWER
             self.wake()
             return
         now_ms = monotonic_ms()
-        delay_ms = max(0.0, self.pump.deadline_ms - now_ms)
+        delay_ms = max(0.0, self.core.deadline_ms - now_ms)
         self._collect_when_idle(delay_ms)
         if self._timer is not None:
             self._timer.cancel()

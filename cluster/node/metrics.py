@@ -18,8 +18,8 @@ from prometheus_client.registry import Collector
 from cluster.gateway.guard import App, Receive, Rules, Scope, Send
 from cluster.gateway.http_server import HttpServer
 from cluster.node.call_times import CallTimes
-from cluster.node.figures import COUNTERS, GAUGES, Figures
-from cluster.node.labelled_figures import LABELLED
+from cluster.node.labelled_metrics import LABELLED
+from cluster.node.node_metrics import COUNTERS, GAUGES, NodeMetrics
 
 HISTOGRAMS: Final[Mapping[str, str]] = {
     "moot_call_seconds": "How long clients waited for answers, from the arrival of a call at this node.",
@@ -31,21 +31,21 @@ RULES: Final = Rules(body_bytes_max=0, requests_max=4, json_only=False, headers=
 class NodeCollector(Collector):
     """Shows the figures as they were read last."""
 
-    def __init__(self, figures: Figures, times: CallTimes) -> None:
-        self._figures = figures
+    def __init__(self, node_metrics: NodeMetrics, times: CallTimes) -> None:
+        self._node_metrics = node_metrics
         self._times = times
 
     def collect(self) -> Iterable[Metric]:
         """See prometheus_client.registry.Collector. Figures of what the node does not have are left out: in a sum with them
         everything would be NaN.
         """
-        figures = {name: value for name, value in self._figures.latest.items() if not math.isnan(value)}
-        for name, value in figures.items():
+        node_metrics = {name: value for name, value in self._node_metrics.latest.items() if not math.isnan(value)}
+        for name, value in node_metrics.items():
             if name in GAUGES:
                 yield GaugeMetricFamily(name, GAUGES[name], value=value)
             else:
                 yield CounterMetricFamily(name, COUNTERS[name], value=value)
-        for name, by_label in self._figures.labelled.latest.items():
+        for name, by_label in self._node_metrics.labelled.latest.items():
             label, text = LABELLED[name]
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             family = kind(name, text, labels=[label])
@@ -57,19 +57,19 @@ class NodeCollector(Collector):
             yield HistogramMetricFamily(name, text, buckets=buckets, sum_value=self._times.total_ms / 1000)
 
 
-def metrics_app(figures: Figures, times: CallTimes) -> App:
+def metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
     """An ASGI application. Every path shows the metrics."""
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(figures, times))
+    registry.register(NodeCollector(node_metrics, times))
     shown = make_asgi_app(registry)
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
-        await figures.read()
+        await node_metrics.read()
         await shown(scope, receive, send)
 
     return app
 
 
-def metrics_server(figures: Figures, times: CallTimes, port: int) -> HttpServer:
+def metrics_server(node_metrics: NodeMetrics, times: CallTimes, port: int) -> HttpServer:
     """The endpoint, not started yet."""
-    return HttpServer(metrics_app(figures, times), RULES, port, connections_max=CONNECTIONS_MAX)
+    return HttpServer(metrics_app(node_metrics, times), RULES, port, connections_max=CONNECTIONS_MAX)

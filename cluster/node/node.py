@@ -26,12 +26,18 @@ import msgspec
 from cluster.access import NodeAccess
 from cluster.archive.names import DAY_MS
 from cluster.config import NodeConfig, disclosed
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.assembly import CoreDependencies, open_core
+from cluster.core.deploy.analyses import AnalysedLoader
+from cluster.core.lanes import Lane
+from cluster.core.node_core import CoreConfig, NodeCore
+from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.errors import ClusterError, StorageDamaged, StorageFull
 from cluster.gateway.identity import is_loopback_host
 from cluster.gateway.limits import Limits
 from cluster.gateway.logins import providers
 from cluster.gateway.server import Gateway
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.gossip.messages import Load, State
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.logs import log_event
@@ -45,12 +51,10 @@ from cluster.node.client_spread import is_calm, keep_clients_spread, other_gatew
 from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.disk_space import DiskSpace
 from cluster.node.divergence_hook import loader_for
-from cluster.node.figures import Figures, Sources
 from cluster.node.guard import Guard
 from cluster.node.halt_log import HaltLog
 from cluster.node.handler_failures import HandlerFailures
 from cluster.node.leader_transfer import keep_drained, transfer_all
-from cluster.node.long_steps import LongSteps
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import (
     JoinAnswer,
@@ -73,6 +77,7 @@ from cluster.node.membership.join_server import (
 from cluster.node.membership.membership import Membership
 from cluster.node.meter_hook import switch_off_charges
 from cluster.node.native_code import NativeCode
+from cluster.node.node_metrics import NodeMetrics, Sources
 from cluster.node.open_files import Shortage, open_files, raise_limit
 from cluster.node.own_clock import OwnClock
 from cluster.node.peer_packets import PeerPackets
@@ -80,19 +85,14 @@ from cluster.node.poison import PageMarker, Watchdog
 from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
 from cluster.node.public_pages import PublicPages
 from cluster.node.resource_usage import MEBIBYTE, ResourceUsage, coarse, measure
+from cluster.node.stall_heartbeats import StallHeartbeater
 from cluster.node.stuck_reads import StuckReads
 from cluster.node.system_document import SystemDocumentClient
 from cluster.placement.rules import PlacementRules
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.assembly import PumpSurroundings, open_pump
-from cluster.pump.deploy.analyses import AnalysedLoader
-from cluster.pump.lanes import Lane
-from cluster.pump.pump import Pump, PumpConfig
-from cluster.pump.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.python_support import require_supported_python
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shardmap.nodes import Nodes
@@ -187,10 +187,10 @@ class Node:
             self._stuck_reads.attach()
             if config.meter_hook:
                 switch_off_charges()
-        self.pump = self._build_pump()
-        self.pump.directory.stuck_at = self._marker.stuck_at
-        HaltLog().attach(self.pump)
-        self._pages = PublicPages(self.pump.directory, self.pump.bundle)
+        self.core = self._build_core()
+        self.core.directory.stuck_at = self._marker.stuck_at
+        HaltLog().attach(self.core)
+        self._pages = PublicPages(self.core.directory, self.core.bundle)
         self._held_links = DelayedLinks()
         self.transport = TcpPeerTransport(
             cluster_id=self._cluster_id.hex(),
@@ -206,15 +206,17 @@ class Node:
             inbound_max=files.peers,
             delayed_links=None if config.chaos == "off" else self._held_links,
         )
-        self.pump.halts.knows_halts = lambda node: self.transport.version_of(node) >= HALTS_PROTOCOL_VERSION
+        self.core.halts.knows_halts = lambda node: self.transport.version_of(node) >= HALTS_PROTOCOL_VERSION
         self._packets = PeerPackets(self.transport.take_packets)
         self._http: HttpGateway | None = None
-        long_steps = LongSteps(self.transport, monotonic_ms, config.election_timeout_ms, self.pump.liveness.standstill_ms_max)
+        stall_heartbeats = StallHeartbeater(
+            self.transport, monotonic_ms, config.election_timeout_ms, self.core.liveness.standstill_ms_max
+        )
         self._disk = DiskSpace(
             self.node, self._engine.room, config.disk_free_bytes_min, self._engine.reclaim, self._engine.scrub
         )
         self.loop = NodeLoop(
-            self.pump, self._engine, self.transport, config.fsync_mode, self._disk, self._fail, long_steps, self.guard
+            self.core, self._engine, self.transport, config.fsync_mode, self._disk, self._fail, stall_heartbeats, self.guard
         )
         self._code = CodeAnalysis(self.loop, self._loader, NativeCode(directory_path / "native"))
         self._archiving = self._build_archiving(store)
@@ -225,18 +227,18 @@ class Node:
             generation=self.generation,
             first_nodes=self._cluster_file.peers,
             load=self._load,
-            map_version=lambda: self.pump.router.map.version,
-            heard_ago_ms=lambda node: monotonic_ms() - self.pump.liveness.heard_ms(node),
+            map_version=lambda: self.core.router.map.version,
+            heard_ago_ms=lambda node: monotonic_ms() - self.core.liveness.heard_ms(node),
             seal=self._security.seal if self._security is not None else None,
         )
-        self._own_clock = OwnClock(self.pump.clocks)
-        self.pump.placement.controller.gossip_liveness = self.gossip.liveness
-        self.pump.placement.controller.full_nodes = self.gossip.full_nodes
+        self._own_clock = OwnClock(self.core.clocks)
+        self.core.placement.controller.gossip_liveness = self.gossip.liveness
+        self.core.placement.controller.full_nodes = self.gossip.full_nodes
         self._members = Membership(
             config=config,
-            pump=self.pump,
+            core=self.core,
             initial_nodes=self._cluster_file.peers,
-            store=self.pump.liveness.store_id,
+            store=self.core.liveness.store_id,
             introduce=self._introduce_to,
             save_nodes=self._save_peers,
             transport=self.transport,
@@ -247,24 +249,24 @@ class Node:
             access=self._own_access,
             secrets=self._security,
         )
-        self._system_document = SystemDocumentClient(self.pump, self._ask)
+        self._system_document = SystemDocumentClient(self.core, self._ask)
         self._join_server = JoinServer(
             self._cluster_id,
-            self.pump,
+            self.core,
             self._system_document,
             on_new_address=self._members.on_new_address,
             versions=lambda: self.transport.versions,
             secrets=self._security,
         )
-        self._on_decisions()
+        self._on_metadata()
         self.loop.look_at_disk(monotonic_ms())
         await self.transport.start()
         await self.gossip.start()
         self.gossip.look_for(self._cluster_file.peers)
         self.loop.on_heartbeats = self._on_heartbeats
         self.loop.on_stall = self.gossip.on_stall
-        self.loop.on_decisions = self._on_decisions
-        self._on_decisions()  # turns may have run meanwhile, and gossip took nothing before its start
+        self.loop.on_metadata = self._on_metadata
+        self._on_metadata()  # turns may have run meanwhile, and gossip took nothing before its start
         self._tracing = self._build_tracing(span_export)
         backend = self._build_backend()
         secure = self._security is not None
@@ -272,7 +274,7 @@ class Node:
         await self._gateway.start()
         await self._start_http(backend, _limits(config, files.http, secure=secure))
         self._watchdog.start()
-        self.loop.long_steps.start()
+        self.loop.stall_heartbeats.start()
         self._tasks = self._start_tasks()
         gc.disable()
         gc.collect()
@@ -298,7 +300,7 @@ class Node:
                 limits=limits,
                 identity=identity,
                 clock_ms=self._cluster_ms,
-                surroundings=self._surroundings,
+                dependencies=self._dependencies,
                 origins=self.config.http_origins,
             )
             await self._http.start()
@@ -306,7 +308,7 @@ class Node:
         if self.config.metrics_port:
             from cluster.node.metrics import metrics_server
 
-            self._metrics = metrics_server(self._figures, self._times, self.config.metrics_port)
+            self._metrics = metrics_server(self._node_metrics, self._times, self.config.metrics_port)
             await self._metrics.start()
 
     def _start_tasks(self) -> list[asyncio.Task[None]]:
@@ -320,7 +322,7 @@ class Node:
             ),
             asyncio.create_task(members.find_others(loop.wake)),
             asyncio.create_task(self._flush_daily()),
-            asyncio.create_task(remove_empty_nodes(self.pump, self._system_document)),
+            asyncio.create_task(remove_empty_nodes(self.core, self._system_document)),
             asyncio.create_task(keep_drained(loop, lambda: members.drained, lambda: members.nodes_not_to_lead)),
             asyncio.create_task(keep_clients_spread(self._gateway, self._other_gateways)),
         ]
@@ -369,8 +371,8 @@ class Node:
             await self._tracing.stop()
         await self.transport.stop()
         self._watchdog.stop()
-        turn = Turn()
-        for replica in self.pump.replicas.values():
+        turn = ReadyBuilder()
+        for replica in self.core.replicas.values():
             replica.save_all(turn)
         try:
             self.loop.write(turn.batch)
@@ -410,12 +412,12 @@ class Node:
 
     def _on_heartbeats(self) -> None:
         self.gossip.on_heartbeats()
-        self._own_clock.look(len(self.pump.peers) + 1)
+        self._own_clock.look(len(self.core.peers) + 1)
         self._packets.look(monotonic_ms() / 1000)
 
-    def _on_decisions(self) -> None:
+    def _on_metadata(self) -> None:
         self._members.follow()
-        self.transport.require_version(required_version(self.pump.directory.decisions))
+        self.transport.require_version(required_version(self.core.directory.metadata))
         if self._security is not None:
             self._security.identity.learn()
 
@@ -442,10 +444,10 @@ class Node:
             self.config,
             self._cluster_id,
             credentials,
-            lambda: self.pump.directory.decisions.access,
+            lambda: self.core.directory.metadata.access,
             self._decide_access,
             self._certificate,
-            removed=lambda: [each.name for each in self.pump.directory.decisions.removed_authorities],
+            removed=lambda: [each.name for each in self.core.directory.metadata.removed_authorities],
             make_durable=lambda: self.loop.make_durable(),
         )
 
@@ -473,7 +475,7 @@ class Node:
         return ObjectStore(self.config.archive, "", self.config.archive_credentials, keys)
 
     def _build_archiving(self, store: ObjectStore | None) -> Archiving | None:
-        archiver = self.pump.archiver
+        archiver = self.core.archiver
         if store is None or archiver is None:
             return None
         from cluster.node.archiving import ARCHIVE_PROTOCOL_VERSION, Archiving
@@ -488,23 +490,23 @@ class Node:
             self._engine.begin_flush()
 
     def _build_archive_reads(self) -> ArchiveReads | None:
-        if self._archiving is None or self.pump.archiver is None:
+        if self._archiving is None or self.core.archiver is None:
             return None
         from cluster.node.archive_reads import ArchiveReads
 
-        return ArchiveReads(self.loop, self.pump.archiver, self._archiving.store)
+        return ArchiveReads(self.loop, self.core.archiver, self._archiving.store)
 
     async def _delete_outdated(self, store: ObjectStore) -> None:
         """Keep the archive small while this node leads the system shard, and may write there."""
+        from cluster.core.archiving.known import KnownHistory
         from cluster.node.retention import delete_outdated
-        from cluster.pump.archiving.known import KnownHistory
 
         def leads() -> bool:
-            archiver = self.pump.archiver
-            return self.pump.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
+            archiver = self.core.archiver
+            return self.core.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
 
         def known() -> KnownHistory:
-            return KnownHistory.of(self.pump.router.map.state, self.pump.directory.decisions)
+            return KnownHistory.of(self.core.router.map.state, self.core.directory.metadata)
 
         await delete_outdated(store, self._cluster_id.hex(), self.config.archive_days, leads, known)
 
@@ -518,7 +520,7 @@ class Node:
                 also=config.plain_client_hosts[1:],
                 limits=limits,
                 clock_ms=self._cluster_ms,
-                surroundings=self._surroundings,
+                dependencies=self._dependencies,
                 origins=config.http_origins,
             )
         return Gateway(
@@ -529,9 +531,9 @@ class Node:
             clock_ms=self._cluster_ms,
             identity=security.identity,
             tls=security.tls,
-            access=lambda: self.pump.directory.decisions.access,
+            access=lambda: self.core.directory.metadata.access,
             names=security.names,
-            surroundings=self._surroundings,
+            dependencies=self._dependencies,
             origins=config.http_origins,
             metrics=self._metrics_app,
         )
@@ -539,13 +541,13 @@ class Node:
     def _metrics_app(self) -> App:
         from cluster.node.metrics import metrics_app
 
-        return metrics_app(self._figures, self._times)
+        return metrics_app(self._node_metrics, self._times)
 
     def _cluster_ms(self) -> int:
         """The time of new sessions."""
-        return self.pump.cluster_time.read(monotonic_ms())
+        return self.core.cluster_time.read(monotonic_ms())
 
-    def _surroundings(self) -> Surroundings:
+    def _dependencies(self) -> Dependencies:
         """Some of the other nodes that are alive. Clients get different ones, so the loss of this node spreads them."""
         if monotonic_ms() >= self._addresses_until_ms:
             nodes = [status for status in self._members.node_statuses() if status.client_address]
@@ -556,9 +558,9 @@ class Node:
             self._addresses_until_ms = monotonic_ms() + ADDRESSES_KEPT_MS
         others = self._addresses_alive
         told = self._source.sample(others, min(len(others), GATEWAYS_TOLD_MAX))
-        decisions, sites = self.pump.directory.decisions, self.pump.directory.settings.sites
-        logins = providers(decisions.access, decisions.logins)
-        return Surroundings(self._cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have)
+        metadata, sites = self.core.directory.metadata, self.core.directory.settings.sites
+        logins = providers(metadata.access, metadata.logins)
+        return Dependencies(self._cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have)
 
     def _other_gateways(self) -> list[tuple[str, int]]:
         """Where clients of this node may be sent; empty while the cluster has other worries."""
@@ -567,12 +569,12 @@ class Node:
             return []
         return other_gateways(nodes, self.node, self._members.nodes_not_to_lead)
 
-    def _build_pump(self) -> Pump:
+    def _build_core(self) -> NodeCore:
         config = self.config
         self._handler_failures = HandlerFailures(monotonic_ms)
         self._loader = AnalysedLoader(loader_for(self.node, config.divergence_hook))
-        return open_pump(
-            PumpSurroundings(
+        return open_core(
+            CoreDependencies(
                 node=self.node,
                 engine=self._engine,
                 generation=self.generation,
@@ -597,7 +599,7 @@ class Node:
                     lease_reads=config.lease_reads == "on",
                     lease_drift_ms=config.lease_drift_ms,
                 ),
-                pump=PumpConfig(
+                core=CoreConfig(
                     config.heartbeat_interval_ms,
                     config.election_timeout_ms,
                     apply_slice_ms=config.apply_slice_ms,
@@ -634,7 +636,7 @@ class Node:
             self._packets.totals,
             lambda: max(self._streams().values(), default=0) / self.config.principal_streams_max,
         )
-        self._figures = Figures(sources)
+        self._node_metrics = NodeMetrics(sources)
         context = AdminContext(
             cluster_id=self._cluster_id.hex(),
             loop=self.loop,
@@ -649,7 +651,7 @@ class Node:
             handler_failures=self._handler_failures.recent,
             peer_refusals=lambda: self.transport.refusals,
             versions=lambda: self.transport.versions,
-            figures=self._figures.read,
+            node_metrics=self._node_metrics.read,
             times=self._times,
             packets=self._packets,
             streams=self._streams,
@@ -677,7 +679,7 @@ class Node:
             return None
         from cluster.node.tracing import Tracing
 
-        traces = self.pump.directory.traces
+        traces = self.core.directory.traces
         traces.since_ms = wall_ms()
         tracing = Tracing(self.config, traces, self._source, export)
         self.loop.on_turn.append(tracing.flush)
@@ -685,10 +687,10 @@ class Node:
 
     def _ready_for_clients(self) -> bool:
         """For load balancers: whether this node knows the cluster's decisions and reaches the leaders that clients need."""
-        return self.pump.directory.decisions.version > 0 and not self.pump.routes.unreachable_leaders.sends_away
+        return self.core.directory.metadata.version > 0 and not self.core.routes.unreachable_leaders.sends_away
 
     async def _introduce_to(self, host: str, port: int) -> JoinAnswer:
-        store, shown = self.pump.liveness.store_id, self._security.shown if self._security is not None else None
+        store, shown = self.core.liveness.store_id, self._security.shown if self._security is not None else None
         return await introduce_to(host, port, self.config, self._cluster_id, store, shown=shown)
 
     def _save_peers(self, nodes: Nodes) -> None:
@@ -716,9 +718,9 @@ class Node:
             self.node,
             0,
             0,
-            self.pump.router.map.version,
-            leaders=self.pump.liveness.led_count,
-            replicas=len(self.pump.replicas),
+            self.core.router.map.version,
+            leaders=self.core.liveness.led_count,
+            replicas=len(self.core.replicas),
             disk_permille=usage.disk_permille or 0,
             disk_free_mib=self._disk.told_mib(usage.disk_free_mib),
             disk_free_mib_min=self.config.disk_free_bytes_min // MEBIBYTE,
@@ -734,12 +736,12 @@ class Node:
         """The first leader of shard 0 writes the shard map that all initial nodes computed. Returns when the document
         exists.
         """
-        shard_map = base64.b64encode(self.pump.router.map.encode()).decode()
+        shard_map = base64.b64encode(self.core.router.map.encode()).decode()
         listed = [register_message(initial_registration(each)) for each in self._cluster_file.first]
         factor = self._cluster_file.replication_factor
         payload = msgspec.json.encode({"shard_map": shard_map, "nodes": listed, "replication_factor": factor})
-        while self.pump.directory.decisions.version == 0:
-            replica = self.pump.replicas.get(SYSTEM_SHARD)
+        while self.core.directory.metadata.version == 0:
+            replica = self.core.replicas.get(SYSTEM_SHARD)
             if replica is not None and replica.serves:
                 operation = Operation(1, Kind.CREATE, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "", payload)
                 try:

@@ -9,9 +9,9 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from cluster.core.clocks import RESIGN_OFF_MS, Clocks
 from cluster.logs import log_event
 from cluster.overview.words import duration
-from cluster.pump.clocks import RESIGN_OFF_MS, Clocks
 
 RIGHT_MS: Final = RESIGN_OFF_MS / 2
 """Below this the clock counts as right again, so that one at the limit is not reported again and again."""

@@ -29,7 +29,7 @@ from cluster.documents.sandbox.author_types import PREFIX
 from cluster.durable_files import replace_file
 from cluster.errors import ApplyHalted
 from cluster.logs import log_event
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 
 ENDINGS_TO_SUSPECT = 2
 STACK_FILE = "stuck.txt"
@@ -75,7 +75,7 @@ class PageMarker:
         """The author's line at which it was stuck, by the place of the command."""
         self._count_last_ending()
 
-    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+    def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Mark the command that runs next."""
         _MARKER.pack_into(self._page, 0, _ACTIVE, shard, index, offset)
         if self._hook and self._hook in command.payload:

@@ -33,7 +33,7 @@ class PublicPages:
     def may_have(self, space: str) -> bool:
         """Whether code that documents of this space get has the option."""
         known = self._directory.find_space(space)
-        if known is None or self._directory.decisions.bundle_format < SINCE_FORMAT:
+        if known is None or self._directory.metadata.bundle_format < SINCE_FORMAT:
             return False
         for deployment in reversed(known.walked):
             if not deployment.withdrawn:

@@ -76,8 +76,8 @@ def _left_in_container() -> float:
         limit, used, stat = [
             (_CONTAINER / name).read_text().strip() for name in ("memory.max", "memory.current", "memory.stat")
         ]
-        figures = dict(line.split() for line in stat.splitlines())
-        freed = sum(int(figures.get(name, 0)) for name in FREED_ON_DEMAND)
+        node_metrics = dict(line.split() for line in stat.splitlines())
+        freed = sum(int(node_metrics.get(name, 0)) for name in FREED_ON_DEMAND)
         return float("inf") if limit == "max" else max(0, int(limit) - max(0, int(used) - freed))
     except (OSError, ValueError):
         return float("inf")

@@ -27,13 +27,13 @@ from cluster.archive.logs import LogPart, decode_parts
 from cluster.archive.names import BASES, FILES, HINTS, HISTORY, LOGS, PACKS, BaseName, day_of, parse_base_name, parse_log_name
 from cluster.archive.objects import ObjectGone
 from cluster.archive.retention import Needed, needed_for
+from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged, ClusterError
 from cluster.ids import ShardId
 from cluster.logs import log_event
 from cluster.node.base_checks import BaseChecks
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.object_store import ObjectStore
-from cluster.pump.archiving.known import KnownHistory
 from cluster.restore.catalog import Archive
 
 EVERY_S: Final = 24 * 3600.0

@@ -32,7 +32,7 @@ from cluster.security.sealing import Seal
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.security.tls import gateway_context, show
 from cluster.security.tokens import TokenSigner, TokenVerifier
-from cluster.transport.proof import PeerProof
+from cluster.transport.authentication import PeerAuthenticator
 
 RENEWAL_CHECK_S: Final = 60.0
 LOCAL_NAME: Final = "localhost"
@@ -76,7 +76,7 @@ class NodeSecurity:
         """Newer secrets, for which the disk had no room."""
         self.key = key_fingerprint(credentials.key)
         contexts = credentials.contexts(cluster_id, config.node_id)
-        self.proof = PeerProof(contexts, cluster, key_of, lambda: access().distrusted, self._is_unaware, refused_peer)
+        self.proof = PeerAuthenticator(contexts, cluster, key_of, lambda: access().distrusted, self._is_unaware, refused_peer)
         self.seal = Seal(secrets.gossip_key, cluster, clock_us=lambda: time.time_ns() // 1000, entropy=os.urandom)
         self.issuer_keys = IssuerKeys(decide)
         self._signer = TokenSigner(secrets.token_key, cluster)

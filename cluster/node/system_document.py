@@ -16,6 +16,7 @@ import msgspec
 
 from cluster import errors
 from cluster.access import on_behalf_of
+from cluster.core.node_core import NodeCore
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -29,7 +30,6 @@ from cluster.errors import (
     UnknownDocument,
 )
 from cluster.ids import Principal
-from cluster.pump.pump import Pump
 from cluster.rewording import reworded
 from cluster.session.failures import error_of
 from cluster.session.identity import IDENTITY_BYTES
@@ -58,20 +58,20 @@ class SystemDocumentClient:
     """Sends messages to the system document. entropy: returns n random bytes. sender: as the document sees it."""
 
     def __init__(
-        self, pump: Pump, ask: Ask, entropy: Callable[[int], bytes] = os.urandom, sender: Principal = OPERATOR
+        self, core: NodeCore, ask: Ask, entropy: Callable[[int], bytes] = os.urandom, sender: Principal = OPERATOR
     ) -> None:
-        self._pump = pump
+        self._core = core
         self._ask = ask
         self._entropy = entropy
         self._sender = sender
 
     def on_behalf_of(self, caller: str) -> SystemDocumentClient:
         """A client whose messages carry the name of the caller for whom this node sends them."""
-        return SystemDocumentClient(self._pump, self._ask, self._entropy, on_behalf_of(caller))
+        return SystemDocumentClient(self._core, self._ask, self._entropy, on_behalf_of(caller))
 
     def registered_node(self, name: str) -> RegisteredNode:
         """A node of the cluster, removed ones included. Raises UnknownNode; Unavailable before the registry exists."""
-        nodes = self._pump.directory.decisions.nodes
+        nodes = self._core.directory.metadata.nodes
         if not nodes:
             raise Unavailable("this cluster is just being made", retry_after_ms=500)
         return registry.get(nodes, name)
@@ -107,7 +107,7 @@ class SystemDocumentClient:
         Unavailable.
         """
         for _ in range(VERSION_POLLS_MAX):
-            if self._pump.directory.decisions.version >= version:
+            if self._core.directory.metadata.version >= version:
                 return
             await asyncio.sleep(VERSION_POLL_MS / 1000)
         raise Unavailable("it is decided, but this node has not learned of it yet", applied=Applied.YES, retry_after_ms=1000)

@@ -5,7 +5,7 @@ findings.py     the problems in that answer, each with a next step
 halts.py        the remedy for each kind of halted replica
 isolation.py    isolates a command that has halted a shard: `moot shards isolate`
 slowness.py     whose work lets clients wait
-hindrances.py   what else does: disks, the network, failing code, workers, other clients
+bottlenecks.py   what else does: disks, the network, failing code, workers, other clients
 divergences.py  documents whose replicas differ, from the reports of all nodes
 busy.py         what the nodes work on now: `moot top`
 support.py      what a bug report needs

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.errors import ClusterError
+from cluster.overview.bottlenecks import workers_added_up
 from cluster.overview.calls import Place, ask_all
 from cluster.overview.gateways import gateways
-from cluster.overview.hindrances import workers_added_up
 from cluster.overview.slowness import slowness_row
 
 KINDS: Final = ("shards", "spaces", "documents", "principals")

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview import divergences
+from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
-from cluster.overview.hindrances import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
 from cluster.overview.words import counted, duration, numbers, size

@@ -36,9 +36,9 @@ from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Survey
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.dependencies import Lacks, Load, find_lacks, listed_files
-from cluster.restore.past import Past
 from cluster.restore.provenance import Provenance, check_objections
 from cluster.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
+from cluster.restore.restore_source import RestoreSource
 from cluster.restore.survivors import ArchiveSource
 
 STEP_TIMEOUT_S: Final = 60.0
@@ -332,7 +332,9 @@ class Recovery:
         archive = None if self._source is None else self._source.archive
         missing = None if self._source is None or order.archived is None else self._source.missing(order)
         isolations = (
-            self._source.inherited_isolations(order.shard, missing) if self._source and isinstance(missing, Past) else []
+            self._source.inherited_isolations(order.shard, missing)
+            if self._source and isinstance(missing, RestoreSource)
+            else []
         )
         for method, fields in loading_calls(order, archive, missing, isolations):
             await ask_one(self._survivors[order.source], method, timeout_s=STEP_TIMEOUT_S, **fields)

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from cluster.core.archiving.evidence import Evidence, LogEvidence
+from cluster.core.archiving.survey import Fingerprint
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import (
@@ -18,12 +20,10 @@ from cluster.placement.surveys import (
     Survey,
     SurvivingReplica,
 )
-from cluster.pump.archiving.evidence import Evidence, LogEvidence
-from cluster.pump.archiving.survey import Fingerprint
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive
-from cluster.restore.past import Past, Stretch
+from cluster.restore.restore_source import LogSegment, RestoreSource
 from cluster.restore.survivors import PORTION_BYTES, portions, record_portions
 from cluster.shard.model.entries import Isolation
 from cluster.storage.bundles import bundle_hash
@@ -156,7 +156,10 @@ def code_fields(bundle: bytes) -> Iterator[Fields]:
 
 
 def loading_calls(
-    order: ShardRecovery, archive: Archive | None, missing: Past | list[Stretch] | None, isolations: Sequence[Isolation] = ()
+    order: ShardRecovery,
+    archive: Archive | None,
+    missing: RestoreSource | list[LogSegment] | None,
+    isolations: Sequence[Isolation] = (),
 ) -> Iterator[tuple[str, Fields]]:
     """The calls that give the source of a shard what it lacks. missing: None for a shard that begins empty.
     isolations: those that the entries of a past must carry.
@@ -165,7 +168,7 @@ def loading_calls(
     """
     if archive is None or missing is None:
         yield "InstallArchived", {**_installing(order), "first": True, "base": {}}
-    elif isinstance(missing, Past):
+    elif isinstance(missing, RestoreSource):
         yield "InstallArchived", {**_installing(order), "first": True}
         for records in record_portions(archive, missing, order):
             yield "InstallArchived", {**_installing(order), "records": [{"name": name, "body": body} for name, body in records]}
@@ -191,7 +194,7 @@ def _installing(order: ShardRecovery) -> Fields:
     return {"recovery": fields_of(order), "continuation": continuation_fields(order), **hashes}
 
 
-def _base(past: Past) -> Fields:
+def _base(past: RestoreSource) -> Fields:
     if past.base is None:
         return {}
     end, lineage = past.base.end, past.lineage.until(past.point)
@@ -202,7 +205,7 @@ def _base(past: Past) -> Fields:
 def _appending(
     order: ShardRecovery,
     archive: Archive,
-    stretches: list[Stretch],
+    segments: list[LogSegment],
     lineage: Lineage,
     isolations: Sequence[Isolation] = (),
     *,
@@ -210,7 +213,7 @@ def _appending(
 ) -> Iterator[tuple[str, Fields]]:
     """forks: whether the source lacks the forks among these entries. The archive has empty entries in their places."""
     lines = dict(zip(lineage.forks, lineage.numbers, strict=True)) if forks else {}
-    for run in portions(archive, stretches, lines):
+    for run in portions(archive, segments, lines):
         fork = lineage.until(run.first_index - 1).fork if forks else lineage.fork
         entries = {"first_index": run.first_index, "term": run.term, "payloads": carrying(run, isolations).payloads}
         line = lines.get(run.first_index, 0)

@@ -1,7 +1,7 @@
 """Which voters have so wrong a clock that they should not be given the leadership of their shard.
 
 A shard's time is its leader's clock, so a leader whose clock is far from the median of the voters' clocks transfers leadership
-(`cluster.pump.clocks`). If others gave it back, leadership would wander. So everybody who chooses a successor judges clocks as
+(`cluster.core.clocks`). If others gave it back, leadership would wander. So everybody who chooses a successor judges clocks as
 that leader does: by the voters of the shard.
 """
 

@@ -18,7 +18,7 @@ other survivors are rebuilt like any missing replicas.
 
 Invariant: the old replicas never form a quorum beside the recovered shard. All survivors bar the lost nodes, so none of them
 helps the lost nodes to a majority. If the lost nodes come back, the first survivor that they reach tells them that they were
-removed. A node that no survivor knew stops too (`cluster.pump.replicas.unsurveyed`).
+removed. A node that no survivor knew stops too (`cluster.core.replicas.unsurveyed`).
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ from cluster.replay.verify import concerns_memory, run_again
 from cluster.shard.apply.kinds import KINDS, Trait, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 DIFFERENCES_MAX = 100
 """How many differences of each document are kept; all are counted. After an early one every later command may differ."""
@@ -331,7 +331,7 @@ _CALLED = {HTTP_CHANNEL: "an HTTP request", ADDED_CHANNEL: "an addition"}
 def _run(live: LiveDocument, past: Past, payload: bytes, code_hash: bytes, program: Callable[[bytes], Program]) -> Outcome:
     """One command, as apply runs it on a document with this code."""
     live.epoch, live.index = past.epoch - (past.number in _BEGINS), past.index - 1
-    command = Command(past.number, *live.id, past.channel, payload, str(past.sender), b"", 0, 0, code_hash)
+    command = LogCommand(past.number, *live.id, past.channel, payload, str(past.sender), b"", 0, 0, code_hash)
     return run_again(live, Run(command, past.sender, payload, past.now_ms, program, past.seed, past.limits))
 
 

@@ -1,7 +1,7 @@
 """Restores a lost cluster from its archive, as the data of one node. The command line gives it an object store and an engine.
 
 catalog          what an archive has of each shard, and which objects are wrong
-past             what one shard is restored from: a base, and the entries behind it
+restore_source             what one shard is restored from: a base, and the entries behind it
 reshipped        what the entries of a line mean while its archived log ends before its fork
 sources          which hashes each past has documents for
 layout           the shards of a restored cluster, by the planner of a recovery
@@ -9,7 +9,7 @@ gaps             ends shards before their gaps, if the operator asks for that
 cut              the newest consistent cut through the logs of all shards
 orphans          shards whose split the archive lacks
 consistency      ends a restore at that cut, and reports what it omits
-decisions        the system document: replayed, and changed for a cluster of one node
+metadata        the system document: replayed, and changed for a cluster of one node
 abandoned        which objects an unsafe isolation has outdated
 erased           what no restore may bring back
 dependencies     reads every object on which a plan depends: bases, logs, code, packs and large files

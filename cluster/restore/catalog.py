@@ -1,6 +1,7 @@
 """Finds out what an archive has of each shard: its bases, the entries behind them, and which objects are wrong.
 
-Objects are read from the newest day back, until every shard was met and has a past without a gap (`cluster.restore.past`). An
+Objects are read from the newest day back, until every shard was met and has a past without a gap
+(`cluster.restore.restore_source`). An
 archive grows by thousands of objects a day, and what is older than the newest bases is not needed for the newest moment. Where
 clocks were wrong, the numbers of a node's objects show that an older day has newer entries.
 
@@ -32,9 +33,20 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
-from cluster.restore.past import Base, Division, Line, Lines, Past, Stretch, entries_after, has_happened, lineage_at, past_of
 from cluster.restore.replayed import Heal, erasures_in, heals_in
 from cluster.restore.reshipped import first_to_adopt, is_stranded
+from cluster.restore.restore_source import (
+    Base,
+    Division,
+    LogLineage,
+    LogLineages,
+    LogSegment,
+    RestoreSource,
+    entries_after,
+    has_happened,
+    lineage_at,
+    past_of,
+)
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode_split, entry_time_ms
 from cluster.storage.bundles import bundle_hash
@@ -91,9 +103,9 @@ class Archive:
         """Objects with log entries, as `each` gives them."""
         return self.each(names, self._decode_log)
 
-    def entries(self, stretch: Stretch) -> list[Run]:
+    def entries(self, segment: LogSegment) -> list[Run]:
         """The entries of a stretch. Raises ArchiveDamaged."""
-        return stretch.cut(self._log(stretch.name))
+        return segment.cut(self._log(segment.name))
 
     def records(self, base: Base) -> Iterator[tuple[str, Records | ArchiveDamaged]]:
         """The objects of a base, as `each` gives them."""
@@ -165,7 +177,7 @@ class Catalog:
     mapped: the shards of that moment, when a plan has found them.
     """
 
-    lines: Lines = field(default_factory=Lines)
+    lines: LogLineages = field(default_factory=LogLineages)
     divisions: dict[ShardId, list[Division]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     since: str = ""
@@ -200,7 +212,7 @@ class Catalog:
         """The highest line of any shard, also if it began after the moment that is restored."""
         return self.lines.highest
 
-    def pasts(self) -> tuple[dict[ShardId, Past], dict[ShardId, str]]:
+    def pasts(self) -> tuple[dict[ShardId, RestoreSource], dict[ShardId, str]]:
         """What each shard is restored from; and of the others, why they cannot be."""
         found, missing = {}, {}
         for shard in map(ShardId, self.shards):
@@ -249,16 +261,16 @@ class Catalog:
                 bases.setdefault(base.name.shard, []).append(base)
         return max([_reached_ms(each) for each in bases.values()], default=0)
 
-    def inherited_isolations(self, shard: ShardId, past: Past) -> list[Isolation]:
+    def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
         """The unsafe isolations of commands that a shard's past has from its ancestors. An ancestor may have logged them after
         the split. Those that a recovery of the ancestor has lost do not count.
         """
         found = []
-        for stretch in past.entries:
-            for each in self.abandoned.get(stretch.shard, ()) if stretch.shard != shard else ():
+        for segment in past.entries:
+            for each in self.abandoned.get(segment.shard, ()) if segment.shard != shard else ():
                 index, kept = each.isolation.index, lineage_at(self.lines, self.divisions, each.shard, self.cuts)
-                if stretch.first <= index <= stretch.last and kept is not None and kept.includes(each.line, each.until):
-                    logged_in = self.lines[stretch.shard, stretch.line].lineage.until(index).line
+                if segment.first <= index <= segment.last and kept is not None and kept.includes(each.line, each.until):
+                    logged_in = self.lines[segment.shard, segment.line].lineage.until(index).line
                     if kept.includes(logged_in, index):
                         found.append(each.isolation)
         return found
@@ -269,7 +281,7 @@ class Catalog:
         for number, line in self.lines.of(shard).items():
             if number >= first:
                 abandoned = number not in (0, *lineage.numbers)
-                archived = max([each.last for each in line.stretches], default=end)
+                archived = max([each.last for each in line.segments], default=end)
                 cut = LogIndex(0) if abandoned else min(end, archived)
                 cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
         return cuts
@@ -281,7 +293,7 @@ class Catalog:
         lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
         later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
         before = [line for key, line in lines.items() if key not in later]
-        if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].stretches):
+        if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
             for key, line in later.items():
                 self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.lineage.fork - 1))
 
@@ -376,16 +388,16 @@ def _is_enough(catalog: Catalog) -> bool:
     """Whether every shard has a past, up to the last entry that its leader has told, and no older entry can be too late."""
     if catalog.at_ms < math.inf and catalog.since >= day_of(catalog.at_ms):
         return False
-    if catalog.at_ms < math.inf and not all(line.stretches for line in catalog.lines.values()):
+    if catalog.at_ms < math.inf and not all(line.segments for line in catalog.lines.values()):
         return False  # the moment may be in a line that ended days ago
     if any(line.ends_before_fork for line in catalog.lines.values()):
         return False  # the earlier line may have more, and have ended days ago
-    met = {shard for (shard, _), line in catalog.lines.items() if line.stretches}
+    met = {shard for (shard, _), line in catalog.lines.items() if line.segments}
     _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact place does not matter here
     return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]
 
 
-def _cut(catalog: Catalog, last_in: Callable[[Stretch], LogIndex]) -> None:
+def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
     """Note where each line ends at the moment that is to be restored. last_in: looks for that in entries of which some are
     later.
     """
@@ -393,8 +405,8 @@ def _cut(catalog: Catalog, last_in: Callable[[Stretch], LogIndex]) -> None:
         return
     for key, line in catalog.lines.items():
         later = line.later_than(catalog.at_ms)
-        if line.stretches:
-            catalog.cuts[key] = max([each.last for each in line.stretches]) if later is None else last_in(later)
+        if line.segments:
+            catalog.cuts[key] = max([each.last for each in line.segments]) if later is None else last_in(later)
 
 
 # -- bases -------------------------------------------------------------------------------------------------------------------
@@ -439,7 +451,7 @@ def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
         time_ms = _time_ms(runs)
         causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
         erasures = tuple([each for run in runs for each in erasures_in(run)])
-        line.stretches.append(Stretch(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes), erasures))
+        line.segments.append(LogSegment(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes), erasures))
         line.newest_ms = max(line.newest_ms, time_ms)
         for run in runs:
             first, last = line.terms.get(run.term, (run.first_index, run.last_index))
@@ -502,7 +514,7 @@ def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
                 if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
                     what = f"{one.name} and {other.name} have different entries {first} to {last} of shard {one.shard}"
                     catalog.problems[one.name] = catalog.problems[other.name] = what
-                    line.stretches = [each for each in line.stretches if each not in (one, other)]
+                    line.segments = [each for each in line.segments if each not in (one, other)]
 
 
 def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
@@ -513,30 +525,30 @@ def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
         if not is_stranded(lines, shard, line):
             continue
         first = first_to_adopt(lines, catalog.divisions, shard, line, partial(_is_of_ancestor, archive, lines, shard, line))
-        earlier, adopted = line.lineage.until(line.logged), [] if first is None else entries_after(line.stretches, first - 1)
+        earlier, adopted = line.lineage.until(line.logged), [] if first is None else entries_after(line.segments, first - 1)
         _forget_entries(catalog, shard, line)
         for each in adopted:
             with suppress(ObjectGone):
                 _note_log(catalog, each.name, [(part_of(shard, earlier, each.first, each.last), archive.entries(each))])
 
 
-def _is_of_ancestor(archive: Archive, lines: Lines, shard: ShardId, line: Line) -> bool:
+def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
     """Whether an older shard has the same entry as the last one of a line."""
     index = line.logged
 
-    def entries(of: Line) -> Iterator[tuple[int, bytes]]:
-        for stretch in [each for each in of.stretches if each.first <= index <= each.last][:1]:
+    def entries(of: LogLineage) -> Iterator[tuple[int, bytes]]:
+        for segment in [each for each in of.segments if each.first <= index <= each.last][:1]:
             with suppress(ObjectGone):
-                yield from _each(archive, stretch, index, index)
+                yield from _each(archive, segment, index, index)
 
     others = [entry for (older, _), other in lines.items() if SYSTEM_SHARD < older < shard for entry in entries(other)]
     return any(own[0] == term and is_same_entry(own[1], payload) for own in entries(line) for term, payload in others)
 
 
-def _forget_entries(catalog: Catalog, shard: ShardId, line: Line) -> None:
+def _forget_entries(catalog: Catalog, shard: ShardId, line: LogLineage) -> None:
     """Undo `_note_log` for a line. Its isolations stay: they are noted in the lines of their entries."""
     key = shard, line.lineage.line
-    line.stretches, line.terms = [], {}
+    line.segments, line.terms = [], {}
     line.newest_ms = max([each.end.now_ms for each in line.bases], default=0)
     if not line.bases:
         catalog.lines.remove(*key)
@@ -545,7 +557,7 @@ def _forget_entries(catalog: Catalog, shard: ShardId, line: Line) -> None:
     catalog.divisions = {child: known for child, known in kept.items() if known}
 
 
-def _each(archive: Archive, stretch: Stretch, first: LogIndex, last: LogIndex) -> Iterator[tuple[int, bytes]]:
-    for run in archive.entries(stretch._replace(first=first, last=last)):
+def _each(archive: Archive, segment: LogSegment, first: LogIndex, last: LogIndex) -> Iterator[tuple[int, bytes]]:
+    for run in archive.entries(segment._replace(first=first, last=last)):
         for payload in run.payloads:
             yield run.term, payload

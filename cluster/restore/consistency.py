@@ -24,10 +24,10 @@ from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
 from cluster.restore.orphans import Forks, orphans_of, recorded_forks
-from cluster.restore.past import Past, Stretch, Trail, entries_after, trail_of
+from cluster.restore.restore_source import LogSegment, RestoreSource, Trail, entries_after, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
 from cluster.shardmap.map import Shard
 from cluster.storage.keys import INDEX_MAX
@@ -62,19 +62,19 @@ class Ending(NamedTuple):
     unverified: list[str]
 
 
-def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: Decisions) -> Ending:
+def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
     """End every shard with the newest state in the archive. Raises ArchiveDamaged."""
     layout = arrange(())
     reasons = ["each shard ends with its own newest state"] if len(layout.shards) > 1 else []
-    return Ending(layout, list(_unusable(archive, catalog, layout, decisions)), [*reasons, *_torn(layout)])
+    return Ending(layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
 
 
-def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: Decisions) -> Ending:
+def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
     """Lower the cuts of the catalog until they are consistent. Raises ArchiveDamaged."""
     latest, cuts = arrange(()), dict(catalog.cuts)
-    trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, decisions))
+    trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, metadata))
     try:
-        layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(decisions.recoveries))
+        layout, reasons = _narrowed(archive, catalog, arrange, latest, recorded_forks(metadata.recoveries))
     except ArchiveDamaged as error:
         catalog.cuts = cuts
         layout = arrange(())
@@ -85,10 +85,10 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, decisions: 
     return Ending(layout, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)])
 
 
-def newest_restored_ms(archive: Archive, past: Past) -> int:
+def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
     """The time of the newest entry or base from which a shard is restored; 0 if none has one. Raises ArchiveDamaged."""
-    for stretch in reversed(past.entries):
-        if times := [entry_time_ms(payload) for _, payload in _commands_of(archive, stretch)]:
+    for segment in reversed(past.entries):
+        if times := [entry_time_ms(payload) for _, payload in _commands_of(archive, segment)]:
             return times[-1]
     return 0 if past.base is None else past.base.end.now_ms
 
@@ -136,8 +136,8 @@ def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
     for log in logs:
         end = cut.ends[log.shard]
         if end < log.last and (index := last_history_erasure(entries_after(log.entries, end))) is not None:
-            for stretch in log.entries:
-                floors[stretch.shard] = max(floors.get(stretch.shard, end), min(stretch.last, index))
+            for segment in log.entries:
+                floors[segment.shard] = max(floors.get(segment.shard, end), min(segment.last, index))
     if not floors:
         return cut
     raised = [log._replace(floor=min(log.last, max(log.floor, floors.get(log.shard, log.floor)))) for log in logs]
@@ -152,29 +152,29 @@ def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
     }
 
 
-def _log_of(shard: Shard, past: Past, trail: Trail) -> Log:
+def _log_of(shard: Shard, past: RestoreSource, trail: Trail) -> Log:
     """A shard ends with its log, unless every usable base contains later entries."""
     if trail.floor > trail.last:
         return Log(shard.shard, shard.start, past.lineage, trail.entries, past.last, past.last)
     return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
 
 
-def _commands_of(archive: Archive, stretch: Stretch) -> Iterator[tuple[LogIndex, bytes]]:
+def _commands_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, bytes]]:
     """The index and payload of each entry with commands."""
-    for run in archive.entries(stretch):
+    for run in archive.entries(segment):
         for index, payload in enumerate(run.payloads, run.first_index):
             if payload and payload[0] != SPLIT_MARK:
                 yield LogIndex(index), payload
 
 
-def _causes_of(archive: Archive, stretch: Stretch) -> Iterator[tuple[LogIndex, list[Cause]]]:
-    return ((index, causes_in(payload)) for index, payload in _commands_of(archive, stretch))
+def _causes_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, list[Cause]]]:
+    return ((index, causes_in(payload)) for index, payload in _commands_of(archive, segment))
 
 
 # -- the report --------------------------------------------------------------------------------------------------------------
 
 
-def _left_out(archive: Archive, shard: ShardId, latest: Past, trail: Trail, last: LogIndex | None) -> LeftOut:
+def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Trail, last: LogIndex | None) -> LeftOut:
     """What the cut omits of a shard. last: None if its split is undone. Entries from before a split count for the parent."""
     inherited = max([each.last for each in trail.entries if each.shard != shard], default=0)
     if last is not None:
@@ -187,13 +187,13 @@ def _left_out(archive: Archive, shard: ShardId, latest: Past, trail: Trail, last
     return LeftOut(shard, max(latest.last - end, 0), commands, since_ms)
 
 
-def _unusable(archive: Archive, catalog: Catalog, latest: Layout, decisions: Decisions) -> Iterator[LeftOut]:
+def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> Iterator[LeftOut]:
     """The commands, or else the bases, of shards that no restore includes, because the archive lacks their split.
 
     A shard that the map lacks after a later recovery does not count: that recovery has abandoned it.
     """
-    mapped = set() if decisions.shard_map is None else {each.shard for each in decisions.shard_map.shards}
-    recovered_ms = max([each.at_ms for each in decisions.recoveries], default=0)
+    mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
+    recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
     splits = catalog.splits
     for shard in sorted({shard for shard, _ in catalog.lines} - {SYSTEM_SHARD, *latest.sources}):
         number, line = max(catalog.lines.of(shard).items())
@@ -210,11 +210,11 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, decisions: Dec
                 yield LeftOut(shard, end.through - name.point + 1, 0, end.now_ms, in_latest=False)
 
 
-def _count_commands(archive: Archive, entries: Iterable[Stretch]) -> tuple[int, int]:
+def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[int, int]:
     """How many commands these entries have, and the time of the first; 0 if there is none."""
     commands, since_ms = 0, 0
-    for stretch in entries:
-        for _, payload in _commands_of(archive, stretch):
+    for segment in entries:
+        for _, payload in _commands_of(archive, segment):
             entry = decode_entry(payload)
             commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
     return commands, since_ms
@@ -240,7 +240,7 @@ def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftO
             yield f"the base of shard {shard} contains recent entries that the archived log lacks"
 
 
-def _unlogged_ms(past: Past, trail: Trail) -> float:
+def _unlogged_ms(past: RestoreSource, trail: Trail) -> float:
     """A time after all restored entries that only a base contains, by any clock; 0 if there are none."""
     if past.base is None or not trail.floor:
         return 0
@@ -255,7 +255,7 @@ def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]
     known: dict[ShardId, float] = {each.shard: 0 for each in layout.shards}
     for (shard, _), line in catalog.lines.items():
         if shard in known:
-            reported = max(line.stretches, key=lambda each: each.name, default=None)
+            reported = max(line.segments, key=lambda each: each.name, default=None)
             known[shard] = min(catalog.at_ms, max(known[shard], line.newest_ms, 0 if reported is None else _day_ms(reported)))
     for row in left_out:
         if row.shard in known:
@@ -268,8 +268,8 @@ def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]
     return known
 
 
-def _day_ms(stretch: Stretch) -> float:
+def _day_ms(segment: LogSegment) -> float:
     """The start of the day on which these entries were shipped."""
-    name = parse_log_name(stretch.name)
+    name = parse_log_name(segment.name)
     assert name is not None, "the catalog uses no other objects"
     return datetime.fromisoformat(name.day).replace(tzinfo=UTC).timestamp() * 1000

@@ -20,11 +20,11 @@ from typing import NamedTuple
 
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
-from cluster.restore.past import Stretch
+from cluster.restore.restore_source import LogSegment
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN
 
-ReadCauses = Callable[[Stretch], Iterable[tuple[LogIndex, Sequence[Cause]]]]
+ReadCauses = Callable[[LogSegment], Iterable[tuple[LogIndex, Sequence[Cause]]]]
 """Returns the index and the causes of each entry of a stretch, in order."""
 
 
@@ -38,7 +38,7 @@ class Log(NamedTuple):
     shard: ShardId
     start: int
     lineage: Lineage
-    entries: Sequence[Stretch]
+    entries: Sequence[LogSegment]
     floor: LogIndex
     last: LogIndex
 
@@ -89,11 +89,13 @@ class _Frontier:
         return (owner.lineage.until(end).line, end) >= (cause.line, cause.index)
 
 
-def _first_orphan(entries: Sequence[Stretch], after: int, last: int, frontier: _Frontier, read: ReadCauses) -> LogIndex | None:
+def _first_orphan(
+    entries: Sequence[LogSegment], after: int, last: int, frontier: _Frontier, read: ReadCauses
+) -> LogIndex | None:
     """The first entry in the range after < index <= last that has a cause outside the cut."""
-    for stretch in entries:
-        if stretch.causes and stretch.last > after and stretch.first <= last and not frontier.includes(stretch.causes):
-            for index, causes in read(stretch):
+    for segment in entries:
+        if segment.causes and segment.last > after and segment.first <= last and not frontier.includes(segment.causes):
+            for index, causes in read(segment):
                 if after < index <= last and not frontier.includes(causes):
                     return index
     return None

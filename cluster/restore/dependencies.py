@@ -23,8 +23,8 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Base, Past, Stretch
 from cluster.restore.replayed import files_in
+from cluster.restore.restore_source import Base, LogSegment, RestoreSource
 from cluster.restore.stubs import Stub, check_packs, needs_comparison
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.apply.shelving import brought_back, shelve_order
@@ -44,7 +44,7 @@ class Load(NamedTuple):
     """
 
     shard: ShardId
-    source: Past | list[Stretch]
+    source: RestoreSource | list[LogSegment]
     keeps: Callable[[DocumentId], bool]
 
 
@@ -91,7 +91,7 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
         needs.note_entries(load, run)
     bases: dict[Base, list[Load]] = {}
     for load in loads:
-        if isinstance(load.source, Past) and load.source.base is not None:
+        if isinstance(load.source, RestoreSource) and load.source.base is not None:
             bases.setdefault(load.source.base, []).append(load)
     packs = {stub.pack for stub in needs.stubs}.union(*[base.end.packs for base in bases])
     unreadable = _unreadable_packs(archive, [name for name in packs if not needs_comparison(name)], ())
@@ -162,13 +162,13 @@ def _readable_bundles(archive: Archive, problems: dict[str, str]) -> Iterator[by
 
 def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Run]]:
     """The entries of all loads, in any order. Each object is read once."""
-    wanted: dict[str, list[tuple[Load, Stretch]]] = {}
+    wanted: dict[str, list[tuple[Load, LogSegment]]] = {}
     for load in loads:
-        for stretch in load.source.entries if isinstance(load.source, Past) else load.source:
-            wanted.setdefault(stretch.name, []).append((load, stretch))
+        for segment in load.source.entries if isinstance(load.source, RestoreSource) else load.source:
+            wanted.setdefault(segment.name, []).append((load, segment))
     for name, pieces in sound(archive.logs(wanted)):
-        for load, stretch in wanted[name]:
-            for run in stretch.cut(pieces):
+        for load, segment in wanted[name]:
+            for run in segment.cut(pieces):
                 yield load, run
 
 

@@ -17,15 +17,15 @@ from cluster.archive.names import ERASED
 from cluster.ids import DocumentId, LogIndex
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
-from cluster.restore.past import Lines, Past, Stretch
 from cluster.restore.replayed import Erasure
+from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
 from cluster.shard.apply.shelving import SHELVES
-from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, Command, CommandKind, decode_entry, encode_entry
+from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, CommandKind, LogCommand, decode_entry, encode_entry
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Shard
 
 _NONE: Mapping[bytes, int] = MappingProxyType({})
-_NOTHING = Command(CommandKind.SEND, "", "", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
+_NOTHING = LogCommand(CommandKind.SEND, "", "", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
 """Stands for a command that is left out, because the places of the others decide on their random numbers. No document has an
 empty name, so nothing comes of it."""
 
@@ -75,7 +75,7 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     return encode_entry(replace(entry, commands=kept))
 
 
-def erased_later(archive: Archive, lines: Lines, restored: Sequence[tuple[Shard, Past]]) -> Erased:
+def erased_later(archive: Archive, lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> Erased:
     """What was erased by commands that are not restored. The others erase it again when they are replayed.
 
     restored: the shards in the order of their hashes. Raises ArchiveDamaged if a note cannot be read and the log lacks its
@@ -91,7 +91,7 @@ def erased_later(archive: Archive, lines: Lines, restored: Sequence[tuple[Shard,
     return Erased(archive.cluster, newest, owners, len(newest.keys() - whole))
 
 
-def last_history_erasure(entries: Iterable[Stretch]) -> LogIndex | None:
+def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:
     """The last of these entries that erased only the history of a document. A restore that ends before it must omit the whole
     document, although the document still exists.
     """
@@ -99,7 +99,7 @@ def last_history_erasure(entries: Iterable[Stretch]) -> LogIndex | None:
     return max(found, default=None)
 
 
-def lost_erasures(archive: Archive, lines: Lines, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
+def lost_erasures(archive: Archive, lines: LogLineages, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
     """The erasures in notes or in the log that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
     After a recovery a shard ships entries again, in its new line. They may be those of its parent. So one erasure can have
@@ -116,13 +116,13 @@ def lost_erasures(archive: Archive, lines: Lines, is_kept: Callable[[ErasedName]
     return {note: hashed for note, hashed in hashes.items() if (note.entry, note.offset, hashed) not in kept}
 
 
-def _logged(lines: Lines) -> dict[ErasedName, Erasure]:
+def _logged(lines: LogLineages) -> dict[ErasedName, Erasure]:
     """The erasures in the archived entries, by the names of their notes."""
-    stretches = [stretch for line in lines.values() for stretch in line.stretches]
-    return {ErasedName(part.shard, part.line, each.entry, each.offset): each for part in stretches for each in part.erasures}
+    segments = [segment for line in lines.values() for segment in line.segments]
+    return {ErasedName(part.shard, part.line, each.entry, each.offset): each for part in segments for each in part.erasures}
 
 
-def _is_restored(erased: ErasedName, past: Past | None) -> bool:
+def _is_restored(erased: ErasedName, past: RestoreSource | None) -> bool:
     """Whether the entry that erased a document is among those from which its shard is restored, or in its base.
 
     Both may belong to a later line than the entry: then they have what the shard had when it was recovered. Entries that a

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from cluster.errors import ArchiveDamaged
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.dependencies import Lacks, Load, find_lacks
-from cluster.restore.past import Base, Past, older_pasts
+from cluster.restore.restore_source import Base, RestoreSource, older_pasts
 
 
 def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -> None:
@@ -42,7 +42,7 @@ def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: 
 def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: Lacks) -> list[Base]:
     """The bases of a load that are newer than the first source that loses fewer documents; empty if there is no such source."""
     lost = {stub.document for stub in lacks.stubs if stub.shard == load.shard}
-    if not lost or not isinstance(load.source, Past) or load.source.base is None:
+    if not lost or not isinstance(load.source, RestoreSource) or load.source.base is None:
         return []
     newer = [load.source.base]
     for past in older_pasts(catalog.lines, catalog.divisions, load.source):

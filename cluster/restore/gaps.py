@@ -14,9 +14,9 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery import plan_without_survivors
 from cluster.restore.catalog import Catalog
-from cluster.restore.decisions import SystemDocument
 from cluster.restore.layout import starts_of
-from cluster.restore.past import Past, earlier_pasts, past_of
+from cluster.restore.metadata import SystemDocument
+from cluster.restore.restore_source import RestoreSource, earlier_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 
 
@@ -42,7 +42,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
         based = {
             shard: past for shard in gapped for past in sorted(_earlier(catalog, shard), key=_place) if past.base is not None
         }
-        starts, ranges = starts_of(catalog, system.decisions, based | newest), ArchivedRanges(catalog, system.ranges)
+        starts, ranges = starts_of(catalog, system.metadata, based | newest), ArchivedRanges(catalog, system.ranges)
         pasts = {
             history: past
             for shard in map(ShardId, catalog.shards)
@@ -55,7 +55,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
                 _end_with(catalog, each.archived.shard, pasts[each.archived])
 
 
-def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[Past]:
+def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:
     """The pasts that a shard has at lower cuts."""
     for past in earlier_pasts(catalog.lines, catalog.divisions, shard):
         cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
@@ -63,10 +63,10 @@ def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[Past]:
             yield past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
 
 
-def _place(past: Past) -> tuple[int, int]:
+def _place(past: RestoreSource) -> tuple[int, int]:
     return past.lineage.line, past.last
 
 
-def _end_with(catalog: Catalog, shard: ShardId, past: Past) -> None:
+def _end_with(catalog: Catalog, shard: ShardId, past: RestoreSource) -> None:
     catalog.cuts |= catalog.cuts_to_end(shard, past.lineage, past.last)
     catalog.before_gaps[shard] = min(past.time_ms, catalog.before_gaps.get(shard, past.time_ms))

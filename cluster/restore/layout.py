@@ -21,10 +21,10 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.placement.recovery import plan_without_survivors
 from cluster.placement.surveys import ArchivedHistory
 from cluster.restore.catalog import Catalog
-from cluster.restore.decisions import SystemDocument
-from cluster.restore.past import Past, past_of
+from cluster.restore.metadata import SystemDocument
+from cluster.restore.restore_source import RestoreSource, past_of
 from cluster.restore.sources import ArchivedRanges
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shardmap.map import MapState, Shard
 
 
@@ -34,7 +34,7 @@ class Layout(NamedTuple):
     """
 
     shard_map: MapState
-    pasts: dict[ShardId, Past]
+    pasts: dict[ShardId, RestoreSource]
     sources: dict[ShardId, ArchivedHistory]
 
     @property
@@ -45,11 +45,11 @@ class Layout(NamedTuple):
 
 def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]) -> Layout:
     """The layout at the catalog's present cuts. undone: shards whose splits are left out. Raises ArchiveDamaged."""
-    decided = system.decisions.shard_map
+    decided = system.metadata.shard_map
     assert decided is not None, "replay_decisions has found one"
     newest, missing = catalog.pasts()
     newest = {shard: past for shard, past in newest.items() if shard not in undone}
-    starts = starts_of(catalog, system.decisions, newest)
+    starts = starts_of(catalog, system.metadata, newest)
     abandoned = catalog.divisions.keys() - starts.keys()  # a recovery has lost their splits
     ranges = ArchivedRanges(catalog, system.ranges)
     pasts = dict(
@@ -70,15 +70,15 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
     return Layout(_map_of(decided, shards), newest | chosen, sources)
 
 
-def starts_of(catalog: Catalog, decisions: Decisions, pasts: Mapping[ShardId, Past]) -> dict[ShardId, int]:
+def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:
     """The first hash of each shard that the map, a split in the logs, or its own base shows. pasts: of the usable shards.
 
     A split does not count if the map lacks its parent, because a recovery has lost that one too. Raises ArchiveDamaged if the
     map and the logs disagree.
     """
-    assert decisions.shard_map is not None, "replay_decisions has found one"
-    starts = {each.shard: each.start for each in decisions.shard_map.shards}
-    owners = {each.start: each.shard for each in decisions.shard_map.shards}
+    assert metadata.shard_map is not None, "replay_decisions has found one"
+    starts = {each.shard: each.start for each in metadata.shard_map.shards}
+    owners = {each.start: each.shard for each in metadata.shard_map.shards}
     splits = catalog.splits
     for child in sorted({*splits, *pasts} - starts.keys()):
         if child in splits and splits[child].shard in starts:
@@ -89,29 +89,29 @@ def starts_of(catalog: Catalog, decisions: Decisions, pasts: Mapping[ShardId, Pa
             starts[child] = splits[child].split.at
         elif child not in catalog.divisions and (base := pasts[child].base) is not None and base.end.start not in owners:
             parent = owners[max(start for start in owners if start < base.end.start)]
-            if not _may_be_abandoned(catalog, decisions, pasts[child], parent):
+            if not _may_be_abandoned(catalog, metadata, pasts[child], parent):
                 starts[child], owners[base.end.start] = base.end.start, child
     return starts
 
 
-def _may_be_abandoned(catalog: Catalog, decisions: Decisions, child: Past, parent: ShardId) -> bool:
+def _may_be_abandoned(catalog: Catalog, metadata: ClusterMetadata, child: RestoreSource, parent: ShardId) -> bool:
     """Whether a recovery may have lost the split of a child that no archived log announces."""
-    is_older = child.time_ms <= max([each.at_ms for each in decisions.recoveries], default=-1)
+    is_older = child.time_ms <= max([each.at_ms for each in metadata.recoveries], default=-1)
     return is_older or child.lineage.line < max(catalog.lines.of(parent), default=0)
 
 
 def _without_gap(
-    catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, newest: Past
-) -> Iterator[tuple[ArchivedHistory, Past]]:
+    catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, newest: RestoreSource
+) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
     """The histories of a shard that have all its archived entries. A base that arrived before them may be from after a split,
     and then an older one has more hashes. If it is all that its line has, that is the past of the line before.
     """
     line = catalog.lines.get((shard, newest.lineage.line))
-    logged = max([each.last for each in line.stretches], default=0) if line is not None else newest.last
+    logged = max([each.last for each in line.segments], default=0) if line is not None else newest.last
     for history, past in ranges.histories(shard, newest, earlier=logged < newest.last):
         if past is newest or (past.lineage == newest.lineage and logged <= past.last < newest.last):
             yield history, past
-    if line is not None and newest.lineage.fork and not line.stretches:
+    if line is not None and newest.lineage.fork and not line.segments:
         cuts = {**catalog.cuts, (shard, newest.lineage.line): LogIndex(0)}
         with suppress(ArchiveDamaged):
             past = past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)

@@ -16,7 +16,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Catalog
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
-from cluster.restore.past import Stretch
+from cluster.restore.restore_source import LogSegment
 from cluster.shardmap.recoveries import Recovery
 
 Forks = Container[tuple[ShardId, LogIndex]]
@@ -49,7 +49,7 @@ def _existed_at_recovery(child: ShardId, parent: Lineage, own: Lineage, forks: F
     return fork is None or (child, fork) in forks
 
 
-def _entries_since_split(catalog: Catalog, layout: Layout, orphan: ShardId) -> Iterator[Stretch]:
+def _entries_since_split(catalog: Catalog, layout: Layout, orphan: ShardId) -> Iterator[LogSegment]:
     """The restored entries of a shard and its descendants, including those that a base contains."""
     family = {orphan}
     for each in layout.shards:  # a parent has lower hashes than its children
@@ -57,6 +57,6 @@ def _entries_since_split(catalog: Catalog, layout: Layout, orphan: ShardId) -> I
             family.add(each.shard)
             past = layout.pasts[each.shard]
             for number, line in catalog.lines.of(each.shard).items():
-                for stretch in line.stretches:
-                    if stretch.first <= past.last and past.lineage.includes(number, stretch.first):
-                        yield stretch._replace(last=min(stretch.last, past.last))
+                for segment in line.segments:
+                    if segment.first <= past.last and past.lineage.includes(number, segment.first):
+                        yield segment._replace(last=min(segment.last, past.last))

@@ -1,6 +1,6 @@
 """Decides whether an archive holds the history of the survivors. Only then may it be a source of a recovery.
 
-Two histories can have one cluster id (`cluster.pump.archiving.ownership`), and equal terms at equal indexes. So a recovery
+Two histories can have one cluster id (`cluster.core.archiving.ownership`), and equal terms at equal indexes. So a recovery
 needs evidence that the archive is this cluster's, and no survivor may have evidence against it.
 """
 
@@ -12,13 +12,13 @@ from contextlib import suppress
 from cluster.archive.identity import decode_identity
 from cluster.archive.names import IDENTITY, LOGS, node_name, parse_log_name
 from cluster.archive.objects import unseal
+from cluster.core.archiving.evidence import Evidence, LogEvidence
+from cluster.core.archiving.survey import Fingerprint, fingerprint_of
 from cluster.errors import ArchiveDamaged, ForeignArchive
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.placement.surveys import SurvivingReplica
-from cluster.pump.archiving.evidence import Evidence, LogEvidence
-from cluster.pump.archiving.survey import Fingerprint, fingerprint_of
 from cluster.restore.catalog import Archive, Catalog
-from cluster.restore.past import Stretch
+from cluster.restore.restore_source import LogSegment
 
 _WAY_ON = "Check the address; or recover without --archive, which keeps what the survivors have and does not read the archive"
 
@@ -50,7 +50,7 @@ class Provenance:
     def ends(self, replicas: Iterable[SurvivingReplica]) -> dict[ShardId, LogIndex]:
         """The last archived entry in the line of each replica; 0 if there is none."""
         return {
-            each.shard: max([stretch.last for stretch in self._stretches(each.shard, each.line)], default=LogIndex(0))
+            each.shard: max([segment.last for segment in self._segments(each.shard, each.line)], default=LogIndex(0))
             for each in replicas
         }
 
@@ -90,7 +90,7 @@ class Provenance:
         for number, line in self._catalog.lines.of(log.shard).items():
             if number >= log.line:
                 after = index if number == log.line else line.lineage.fork
-                times += [each.time_ms for each in line.stretches if each.first > after]
+                times += [each.time_ms for each in line.segments if each.first > after]
                 times += [each.end.now_ms for each in line.bases if each.name.point >= after]
         return 0 < max(times, default=0) < log.entries[index].at_ms
 
@@ -115,12 +115,12 @@ class Provenance:
 
     def _fingerprint(self, log: LogEvidence, index: LogIndex) -> Fingerprint | None:
         """Of the archived entry at an index in the line of a log; None if there is none."""
-        for stretch in self._stretches(log.shard, log.line):
-            if stretch.first <= index <= stretch.last:
-                (run,) = self._archive.entries(stretch._replace(first=index, last=index))
+        for segment in self._segments(log.shard, log.line):
+            if segment.first <= index <= segment.last:
+                (run,) = self._archive.entries(segment._replace(first=index, last=index))
                 return fingerprint_of(run.term, run.payloads[0])
         return None
 
-    def _stretches(self, shard: ShardId, number: int) -> list[Stretch]:
+    def _segments(self, shard: ShardId, number: int) -> list[LogSegment]:
         line = self._catalog.lines.get((shard, number))
-        return [] if line is None else [each for each in line.stretches if each.first <= each.last]
+        return [] if line is None else [each for each in line.segments if each.first <= each.last]

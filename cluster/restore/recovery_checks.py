@@ -16,7 +16,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.restore.dependencies import Lacks, Load, documents_of
-from cluster.restore.past import Past
+from cluster.restore.restore_source import RestoreSource
 from cluster.restore.stubs import Stub
 from cluster.restore.survivors import ArchiveSource
 from cluster.restore.unreadable import Unreadable
@@ -77,7 +77,7 @@ def refuse_unreadable(kinds: Iterable[Iterator[Unreadable]], objects: int) -> No
 
 def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: Lacks) -> RecoveryPlan:
     """The plan with a caution for each shard whose base is torn, or that loses documents with their packs."""
-    torn = {each.shard for each in loads if isinstance(each.source, Past) and each.source.is_torn}
+    torn = {each.shard for each in loads if isinstance(each.source, RestoreSource) and each.source.is_torn}
     shards = []
     for order in plan.shards:
         cautions = []

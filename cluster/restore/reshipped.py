@@ -16,10 +16,10 @@ from collections.abc import Callable
 
 from cluster.ids import LogIndex, ShardId, Term
 from cluster.raft.lineage import Lineage
-from cluster.restore.past import Divisions, Line, Lines, origins
+from cluster.restore.restore_source import Divisions, LogLineage, LogLineages, origins
 
 
-def is_stranded(lines: Lines, shard: ShardId, line: Line) -> bool:
+def is_stranded(lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
     """Whether the log of a line ends before its fork, and no descendant that has begun may need it to fill a gap."""
     return line.ends_before_fork and not any(
         other is not line and other.has_begun and line.lineage.line in other.lineage.numbers
@@ -28,7 +28,7 @@ def is_stranded(lines: Lines, shard: ShardId, line: Line) -> bool:
 
 
 def first_to_adopt(
-    lines: Lines, divisions: Divisions, shard: ShardId, line: Line, is_of_ancestor: Callable[[], bool]
+    lines: LogLineages, divisions: Divisions, shard: ShardId, line: LogLineage, is_of_ancestor: Callable[[], bool]
 ) -> LogIndex | None:
     """The first entry of a stranded line that continues the earlier line; None if none does.
 
@@ -46,7 +46,7 @@ def first_to_adopt(
     return LogIndex(index + 1) if agrees and line.logged > index else None
 
 
-def _end_of(lines: Lines, divisions: Divisions, shard: ShardId, lineage: Lineage) -> tuple[LogIndex, Term | None] | None:
+def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, lineage: Lineage) -> tuple[LogIndex, Term | None] | None:
     """The last archived entry of a history, and its term if an object tells it. None if the archive has no such history."""
     line = lines.get((shard, lineage.line))
     if line is not None:

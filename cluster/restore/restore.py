@@ -4,7 +4,7 @@ Each shard gets the records of its base, and behind them the archived entries as
 here the only voter, as after a recovery without a majority, and begins a new epoch of every document. When the node starts, it
 replays the log with the code that always does that.
 
-Large files stay in the archive. The new cluster fetches them while it is used (`cluster.pump.archiving.lost_files`).
+Large files stay in the archive. The new cluster fetches them while it is used (`cluster.core.archiving.lost_files`).
 
 Documents that nobody used come back to the disk, because the packs belong to the lost cluster.
 
@@ -26,27 +26,27 @@ from msgspec.structs import asdict, replace
 
 from cluster.archive.bases import LastRow
 from cluster.archive.names import FILES, code_name, parse_base_name
+from cluster.core import node_metadata
 from cluster.errors import ArchiveDamaged, InvalidRequest, Overloaded, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Term
-from cluster.pump import node_metadata
 from cluster.raft.configuration import encode
 from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
 from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
-from cluster.restore.decisions import REPLICA, SystemDocument, replay_decisions, restored_decisions
 from cluster.restore.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later, without
 from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
-from cluster.restore.past import Past, Stretch, older_pasts, past_of
+from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
+from cluster.restore.restore_source import LogSegment, RestoreSource, older_pasts, past_of
 from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record, waiting_of
 from cluster.shard.model.entries import FirstRow, decode_row, encode_row
 from cluster.shard.persistence.snapshot import ShardMetadata
@@ -82,9 +82,9 @@ class Plan:
 
     catalog: Catalog
     system: SystemDocument
-    decisions: Decisions
+    metadata: ClusterMetadata
     shard_map: MapState
-    pasts: dict[ShardId, Past]
+    pasts: dict[ShardId, RestoreSource]
     erased: Erased
     files: bool
     newest_ms: int
@@ -104,13 +104,13 @@ class Plan:
     @property
     def logs(self) -> list[str]:
         """Those with log entries."""
-        return sorted({stretch.name for shard in self.others for stretch in self.pasts[shard.shard].entries})
+        return sorted({segment.name for shard in self.others for segment in self.pasts[shard.shard].entries})
 
     @property
     def healed(self) -> list[DocumentId]:
         """The documents whose replay passes a heal, and may repeat the state that was outvoted."""
-        stretches = [stretch for shard in self.others for stretch in self.pasts[shard.shard].entries]
-        heals = [(each, heal) for each in stretches for heal in self.catalog.heals.get((each.shard, each.line), ())]
+        segments = [segment for shard in self.others for segment in self.pasts[shard.shard].entries]
+        heals = [(each, heal) for each in segments for heal in self.catalog.heals.get((each.shard, each.line), ())]
         return sorted({heal.document for each, heal in heals if each.first <= heal.entry <= each.last})
 
     @property
@@ -189,7 +189,7 @@ def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """The plan that follows from a catalog, which learns which shards there are and where they end. Raises ArchiveDamaged."""
     exclude_damaged(archive, catalog, [base for line in catalog.lines.of(SYSTEM_SHARD).values() for base in line.sources])
-    newest = _newest_decisions(archive, catalog)
+    newest = _newest_metadata(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
             catalog.note_later_recovery(row.shard, row.last_index)
@@ -198,16 +198,16 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     pasts, missing = catalog.pasts()
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
-    system = replay_decisions(archive, pasts[SYSTEM_SHARD])
+    system = replay_metadata(archive, pasts[SYSTEM_SHARD])
     if before_gaps:
         end_ranges_before_gaps(catalog, system)
     arranged = partial(arrange, catalog, system)
-    ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.decisions)
+    ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.metadata)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
     _find_code(archive, catalog, system, pasts[SYSTEM_SHARD], _deployed(system) - archive.codes)
     for code_hash in _deployed(system) - archive.codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
-    decisions = replace(system.decisions, isolated=(newest or system.decisions).isolated)
+    metadata = replace(system.metadata, isolated=(newest or system.metadata).isolated)
     restored = [(each, pasts[each.shard]) for each in ending.layout.shards]
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
     erased, files = erased_later(archive, catalog.lines, restored), any(True for _ in archive.names(FILES))
@@ -216,7 +216,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
     hidden = hidden_from_restore(catalog, pasts)
     return Plan(
-        catalog, system, decisions, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified, hidden
+        catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, ending.left_out, ending.unverified, hidden
     )
 
 
@@ -276,7 +276,7 @@ def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
         )
 
 
-def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past: Past, wanted: Set[bytes]) -> None:
+def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past: RestoreSource, wanted: Set[bytes]) -> None:
     """Add to `system.bundles` the wanted code that deployments before the base of the system shard carry.
 
     wanted: hashes of bundles that cannot be read. The catalog notes those that the plan did not have already.
@@ -288,7 +288,7 @@ def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past:
             return
         with suppress(ArchiveDamaged):
             system.bundles |= {
-                code: bundle for code, bundle in replay_decisions(archive, older).bundles.items() if code in wanted
+                code: bundle for code, bundle in replay_metadata(archive, older).bundles.items() if code in wanted
             }
 
 
@@ -310,10 +310,10 @@ def _check_code(plan: Plan, lacks: Lacks) -> None:
 
 def _deployed(system: SystemDocument) -> set[bytes]:
     """The code of all spaces, except what the replayed deployments carry."""
-    return {deployed.code_hash for space in system.decisions.spaces for deployed in space.walked} - system.bundles.keys()
+    return {deployed.code_hash for space in system.metadata.spaces for deployed in space.walked} - system.bundles.keys()
 
 
-def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
+def _newest_metadata(archive: Archive, catalog: Catalog) -> ClusterMetadata | None:
     """What an earlier moment must know of later ones; None if the newest moment is restored, or cannot be.
 
     A command is isolated after it was logged. So an earlier moment has it, and does not know yet that it ends nodes. And only
@@ -321,7 +321,7 @@ def _newest_decisions(archive: Archive, catalog: Catalog) -> Decisions | None:
     """
     if catalog.cuts:
         with suppress(ArchiveDamaged):
-            return replay_decisions(archive, past_of(catalog.lines, catalog.divisions, SYSTEM_SHARD)).decisions
+            return replay_metadata(archive, past_of(catalog.lines, catalog.divisions, SYSTEM_SHARD)).metadata
     return None
 
 
@@ -364,7 +364,7 @@ class Restore:
         batch = Batch()
         for log in logs:
             log.end(batch)
-        self._write_decisions(self._log(SYSTEM_SHARD, line), now_ms, batch)
+        self._write_metadata(self._log(SYSTEM_SHARD, line), now_ms, batch)
         self._write(batch)
         self._engine.sync()
 
@@ -444,24 +444,24 @@ class Restore:
     def _write_entries(self, logs: list[_Log]) -> Iterator[str]:
         """Read each object once, and give every shard what it needs of it. They come in any order."""
         inherited = {log.shard: self._plan.catalog.inherited_isolations(log.shard, log.past) for log in logs}
-        wanted: dict[str, list[tuple[_Log, Stretch]]] = {}
+        wanted: dict[str, list[tuple[_Log, LogSegment]]] = {}
         for log in logs:
-            for stretch in log.past.entries:
-                wanted.setdefault(stretch.name, []).append((log, stretch))
+            for segment in log.past.entries:
+                wanted.setdefault(segment.name, []).append((log, segment))
         for name, pieces in sound(self._archive.logs(self._plan.logs)):
             batch = Batch()
-            for log, stretch in wanted[name]:
-                for run in stretch.cut(pieces):
+            for log, segment in wanted[name]:
+                for run in segment.cut(pieces):
                     whole = carrying(run, inherited[log.shard])
                     log.add(without(whole, self._plan.omits) if self._plan.erased or self._plan.lost else whole, batch)
             self._write(batch)
             yield name
 
-    def _write_decisions(self, log: _Log, now_ms: int, batch: Batch) -> None:
+    def _write_metadata(self, log: _Log, now_ms: int, batch: Batch) -> None:
         """The system shard has no entries left to replay. Its record has the new decisions, as the node's own copy of them."""
         system = self._plan.system
-        decisions = restored_decisions(
-            self._plan.decisions,
+        metadata = restored_metadata(
+            self._plan.metadata,
             self._plan.shard_map,
             self._plan.pasts,
             self._node,
@@ -469,9 +469,9 @@ class Restore:
             now_ms,
             has_files=self._plan.files,
         )
-        RecordStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(decisions, log.lineage))
+        RecordStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(metadata, log.lineage))
         log.found(log.lineage.fork, Term(1), [], system.time_ms, batch)
-        node_metadata.remember_directory(batch, decisions.encode())
+        node_metadata.remember_directory(batch, metadata.encode())
 
 
 class _Log:
@@ -480,7 +480,7 @@ class _Log:
     line: the one that the restore begins. lineage: its last fork is the restore.
     """
 
-    def __init__(self, shard: ShardId, past: Past, line: int, node: NodeId, engine: Engine) -> None:
+    def __init__(self, shard: ShardId, past: RestoreSource, line: int, node: NodeId, engine: Engine) -> None:
         self.past = past
         self.lineage = past.restored(line)
         self.shard = shard

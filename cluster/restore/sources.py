@@ -12,7 +12,7 @@ from dataclasses import replace
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.placement.surveys import ArchivedHistory, DocumentEntry, LoggedSplit, UnsafeIsolation
 from cluster.restore.catalog import Catalog
-from cluster.restore.past import Division, Past, Stretch, earlier_pasts
+from cluster.restore.restore_source import Division, LogSegment, RestoreSource, earlier_pasts
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 
 NEVER = LogIndex(1 << 62)
@@ -37,7 +37,7 @@ class ArchivedRanges:
         self._widest = dict(sorted(ends))
         """The highest end that each shard is known to have had. A log from the first entry has all documents up to there."""
 
-    def history(self, shard: ShardId, past: Past) -> ArchivedHistory | None:
+    def history(self, shard: ShardId, past: RestoreSource) -> ArchivedHistory | None:
         """A past as the planner sees it, without its last term. None if it has no documents that the shard is known to own."""
         if shard not in self.newest:
             return None
@@ -47,11 +47,11 @@ class ArchivedRanges:
             return None
         last = past.entries[-1].last if past.entries else past.point
         line = past.lineage.line
-        heals = self.heals_in([Stretch(LogIndex(1), past.point, "", shard, line), *past.entries])
+        heals = self.heals_in([LogSegment(LogIndex(1), past.point, "", shard, line), *past.entries])
         history = ArchivedHistory(shard, start, end, line, NEVER, Term(0), last, past.time_ms, True, point=past.point)
         return replace(history, heals=heals, isolations=self.isolations_of(shard, line))
 
-    def _end(self, start: int, past: Past) -> int:
+    def _end(self, start: int, past: RestoreSource) -> int:
         """Up to which hash a past has the documents from `start` on."""
         if past.base is not None:
             end = past.base.end.end if past.base.end.start <= start else start
@@ -59,20 +59,20 @@ class ArchivedRanges:
             end = self._widest.get(past.entries[0].shard, start) if past.entries else start
         return min([end, *[each.at for each in self.splits_in(past.entries) if each.at > start]])
 
-    def splits_in(self, entries: Iterable[Stretch]) -> Iterator[LoggedSplit]:
+    def splits_in(self, entries: Iterable[LogSegment]) -> Iterator[LoggedSplit]:
         """The splits among these entries."""
-        for stretch in entries:
-            for each in self._splits.get((stretch.shard, stretch.line), ()):
-                if stretch.first <= each.at <= stretch.last:
+        for segment in entries:
+            for each in self._splits.get((segment.shard, segment.line), ()):
+                if segment.first <= each.at <= segment.last:
                     yield LoggedSplit(each.split.at, each.at)
 
-    def heals_in(self, entries: Iterable[Stretch]) -> tuple[DocumentEntry, ...]:
+    def heals_in(self, entries: Iterable[LogSegment]) -> tuple[DocumentEntry, ...]:
         """The heals among these entries."""
         return tuple(
             DocumentEntry(str(heal.document), heal.entry)
-            for stretch in entries
-            for heal in sorted(self._catalog.heals.get((stretch.shard, stretch.line), ()))
-            if stretch.first <= heal.entry <= stretch.last
+            for segment in entries
+            for heal in sorted(self._catalog.heals.get((segment.shard, segment.line), ()))
+            if segment.first <= heal.entry <= segment.last
         )
 
     def isolations_of(self, shard: ShardId, line: int) -> tuple[UnsafeIsolation, ...]:
@@ -85,7 +85,9 @@ class ArchivedRanges:
                 found.append(UnsafeIsolation(command, key_hash(*name), run.until))
         return tuple(found)
 
-    def histories(self, shard: ShardId, newest: Past | None, *, earlier: bool) -> Iterator[tuple[ArchivedHistory, Past]]:
+    def histories(
+        self, shard: ShardId, newest: RestoreSource | None, *, earlier: bool
+    ) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
         """The complete histories of a shard, the newest first. earlier: include those that end before the newest one."""
         pasts = [] if newest is None else [newest]
         pasts += earlier_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier else ()

@@ -20,8 +20,8 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import lost_erasures
 from cluster.restore.fallback import fall_back
-from cluster.restore.past import Base, Past, Stretch
 from cluster.restore.provenance import Provenance
+from cluster.restore.restore_source import Base, LogSegment, RestoreSource
 from cluster.restore.sources import ArchivedRanges
 from cluster.restore.unreadable import Unreadable, hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
@@ -104,7 +104,7 @@ class ArchiveSource:
         placed = self._known.union(each.shard for each in self.histories)
         shards = list(plan.shards)
         for (shard, number), line in sorted(self._catalog.lines.items()):
-            last = max([each.last for each in line.stretches if each.first <= each.last], default=0)
+            last = max([each.last for each in line.segments if each.first <= each.last], default=0)
             if last and shard not in placed:
                 caution = f"the archive has entries of shard {shard} up to {last}, which may be of this range: they are lost"
                 shards = [each.warned(caution) if each.end and each.kept[0] <= number else each for each in shards]
@@ -126,11 +126,11 @@ class ArchiveSource:
         except ArchiveDamaged:  # a damaged note must not prevent a recovery, and its name is enough for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
 
-    def inherited_isolations(self, shard: ShardId, past: Past) -> list[Isolation]:
+    def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
         """See `Catalog.inherited_isolations`."""
         return self._catalog.inherited_isolations(shard, past)
 
-    def missing(self, order: ShardRecovery) -> Past | list[Stretch]:
+    def missing(self, order: ShardRecovery) -> RestoreSource | list[LogSegment]:
         """What the source of a shard must be sent: the entries that continue a survivor's log, or a whole past.
 
         Raises ArchiveDamaged if the entries turn out not to connect, and Unavailable.
@@ -161,21 +161,21 @@ def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interva
     return widened
 
 
-def _created_hashes(archive: Archive, entries: Iterable[Stretch]) -> Iterator[int]:
+def _created_hashes(archive: Archive, entries: Iterable[LogSegment]) -> Iterator[int]:
     for run in chain.from_iterable(map(archive.entries, entries)):
         for payload in run.payloads:
             commands = decode_entry(payload).commands if payload and payload[0] != SPLIT_MARK else ()
             yield from [key_hash(each.space, each.key) for each in commands if each.kind in _CREATIONS]
 
 
-def _term_of(archive: Archive, past: Past) -> Term:
+def _term_of(archive: Archive, past: RestoreSource) -> Term:
     """The term of the last entry of a past, or of its base."""
     if past.entries:
         return _last_term(archive, (), past.entries[-1])
     return UNKNOWN_TERM if past.base is None else past.base.end.term
 
 
-def _last_term(archive: Archive, bases: Iterable[Base], end: Stretch) -> Term:
+def _last_term(archive: Archive, bases: Iterable[Base], end: LogSegment) -> Term:
     """The term of the last entry. That of an idle shard is in older objects, or deleted there, and a base tells its term. If
     none does, the entry counts as newer than all others.
     """
@@ -184,21 +184,21 @@ def _last_term(archive: Archive, bases: Iterable[Base], end: Stretch) -> Term:
     return max(terms, default=UNKNOWN_TERM)
 
 
-def _common(archive: Archive, there: list[Stretch], survivor: ShardRecovery) -> LogIndex:
+def _common(archive: Archive, there: list[LogSegment], survivor: ShardRecovery) -> LogIndex:
     """Where to begin. The last entry of the survivor's log comes again if the archive has it too: within one history
     (`cluster.restore.provenance`) that proves that the two are equal up to there. Otherwise only what the survivor knows to be
     committed is. After a restart that is little.
     """
     last = survivor.last_index
-    for stretch in there:
-        if stretch.first <= last <= stretch.last:
-            (run,) = archive.entries(stretch._replace(first=last, last=last))
+    for segment in there:
+        if segment.first <= last <= segment.last:
+            (run,) = archive.entries(segment._replace(first=last, last=last))
             if run.term == survivor.last_term:
                 return last
     return LogIndex(survivor.commit_index + 1)
 
 
-def record_portions(archive: Archive, past: Past, order: ShardRecovery) -> Iterator[Records]:
+def record_portions(archive: Archive, past: RestoreSource, order: ShardRecovery) -> Iterator[Records]:
     """The records of the base that belong to the shard, as they are sent. Raises ArchiveDamaged and Unavailable."""
     portion: Records = []
     size = 0
@@ -214,14 +214,14 @@ def record_portions(archive: Archive, past: Past, order: ShardRecovery) -> Itera
         yield portion
 
 
-def portions(archive: Archive, stretches: Iterable[Stretch], forks: Iterable[LogIndex] = ()) -> Iterator[Run]:
+def portions(archive: Archive, segments: Iterable[LogSegment], forks: Iterable[LogIndex] = ()) -> Iterator[Run]:
     """These entries as they are sent: as many of one term as fit. A portion begins at each of the `forks`.
 
     Raises ArchiveDamaged and Unavailable.
     """
     first, term, size, breaks = LogIndex(0), Term(0), 0, set(forks)
     payloads: list[bytes] = []
-    for run in chain.from_iterable(archive.entries(each) for each in stretches):
+    for run in chain.from_iterable(archive.entries(each) for each in segments):
         for index, payload in enumerate(run.payloads, run.first_index):
             if payloads and (run.term != term or index in breaks or size + len(payload) > PORTION_BYTES):
                 yield Run(first, term, payloads)

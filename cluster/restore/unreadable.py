@@ -12,7 +12,7 @@ from typing import NamedTuple
 from cluster.archive.names import BaseName, LogName, parse_base_name, parse_log_name
 from cluster.ids import LogIndex, ShardId
 from cluster.restore.catalog import Catalog
-from cluster.restore.past import Past
+from cluster.restore.restore_source import RestoreSource
 
 
 class Unreadable(NamedTuple):
@@ -31,14 +31,14 @@ def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex],
     if not catalog.problems:
         return
     lines = [line for number, line in catalog.lines.of(shard).items() if number >= kept[0]]
-    readable = [log for line in lines for each in line.stretches if (log := parse_log_name(each.name))]
+    readable = [log for line in lines for each in line.segments if (log := parse_log_name(each.name))]
     for name in sorted(catalog.problems):
         base, log = parse_base_name(name), parse_log_name(name)
         if (base and _is_later(base, shard, kept, known)) or (log and not any(_supersedes(each, log) for each in readable)):
             yield name
 
 
-def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, Past]) -> dict[ShardId, str]:
+def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, str]:
     """By restored shard, an unreadable object that may have later entries of it, up to the moment that is restored.
 
     A shard that ends before a gap has given those up already. What a consistent cut omits is reported with the cut.
@@ -50,13 +50,13 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, Past]) -> dict
         return {}
     hidden: dict[ShardId, str] = {}
     known = {*catalog.mapped, *catalog.divisions}
-    after_gaps = {each.name for line in catalog.lines.values() for each in line.stretches} & catalog.problems.keys()
+    after_gaps = {each.name for line in catalog.lines.values() for each in line.segments} & catalog.problems.keys()
     for shard in catalog.mapped:
         past = pasts[shard]
         lines = [line for number, line in catalog.lines.of(shard).items() if number >= past.lineage.line]
         if shard in catalog.before_gaps or any(line.later_than(catalog.at_ms) for line in lines):
             continue
-        logged = [((each.line, each.last), each.name) for line in lines for each in line.stretches]
+        logged = [((each.line, each.last), each.name) for line in lines for each in line.segments]
         end = max([place for place, _ in logged], default=(past.lineage.line, past.last))
         writers = {_writer(name) for place, name in logged if place == end}
         for name in hiding_objects(catalog, shard, max(end, (past.lineage.line, past.last)), known):

@@ -48,7 +48,7 @@ COMMAND_KINDS = frozenset(
 
 
 TAKES_CROWDS = 1
-"""A gateway's node passes on what leaders send to crowds (`cluster.pump.clients.crowds`). Nodes of 0.1 do not."""
+"""A gateway's node passes on what leaders send to crowds (`cluster.core.clients.watch_groups`). Nodes of 0.1 do not."""
 
 
 DELTA_OVERHEAD_BYTES = 32
@@ -98,7 +98,7 @@ class Operation(Struct, array_like=True, gc=False):
     principal: `agent@authority`, authenticated by the gateway.
     key: empty for LIST, QUERY and WORK, which concern a space's documents in one shard. A client's QUERY concerns all shards.
         Also empty for a WATCH that follows an aggregate, which the node of the gateway serves
-        (`cluster.pump.clients.live_queries`).
+        (`cluster.core.clients.live_queries`).
     channel: SEND: the handler. ADD: the tally; the node of the gateway merges these, and sends them to nobody. CONTROL: the
         operator's call, which no client can send. READ: empty for the view; or the hash of a blob, with the number of
         a part behind a slash; or HTTP_CHANNEL for the response to a request.
@@ -169,7 +169,7 @@ class Operation(Struct, array_like=True, gc=False):
     # The leader's own note: the answer has all changes up to this log entry (`cluster.shard.reads.totals`).
     last_change = cast(int, _Alias("epoch"))
     # 1: the answer comes when it is another one than that with the mark `known`, which the leader of this term has given
-    # (`cluster.shard.reads.standing`). Leaders of 0.2 answer at once.
+    # (`cluster.shard.reads.live_queries`). Leaders of 0.2 answer at once.
     waits = cast(int, _Alias("acked_through"))
     known = cast(int, _Alias("sequence"))
     known_term = cast(int, _Alias("credit"))

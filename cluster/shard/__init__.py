@@ -1,5 +1,5 @@
 """One replica of one shard: Raft and documents brought together. It has no clock, disk or socket: what it wants done goes into
-a `Turn`, which the pump carries out.
+a `ReadyBuilder`, which the pump carries out.
 
 Read in this order:
 
@@ -10,7 +10,7 @@ Read in this order:
     isolations           the isolated commands in the log, and promises not to run a command
     amnesia              the entries that a replica may have applied before a power loss
     parking              a document whose command was interrupted lags behind, while the others go on
-    intake               operations of clients, from their arrival until they are answered
+    request_tracker               operations of clients, from their arrival until they are answered
     refusals             answers to operations that do not run
     slewed_clock         the time of the shard: it never goes back and never stands still
     proposals/           commands on their way into the log
@@ -18,7 +18,7 @@ Read in this order:
     reads/               reads, watches and what viewers are sent
     model/               documents, log entries, deployments: the data that the others work on
     persistence/         documents in memory and on disk, snapshots
-    messages/            what nodes send each other, and the `Turn`
+    messages/            what nodes send each other, and the `ReadyBuilder`
     system/              shard 0, which decides for the whole cluster
     assembly             opens a replica from what is on disk
     members              where the replicas of the shard run

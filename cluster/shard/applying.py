@@ -15,7 +15,7 @@ from cluster.ids import LogIndex, Term
 from cluster.shard import parking
 from cluster.shard.halted import discard_if_overruled
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Abort, Isolation, isolations_in
 from cluster.shard.model.parked import Parked
 from cluster.shard.split import apply_split
@@ -28,7 +28,7 @@ APPLY_READ_BYTES = 256 * 1024
 """Log bytes read at a time for apply."""
 
 
-def apply_committed(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> None:
+def apply_committed(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
     """Apply entries until there are none or `expired()`. Parked documents catch up first."""
     if replica.cache.parked:
         _catch_up(replica, now_ms, turn, expired)
@@ -37,7 +37,7 @@ def apply_committed(replica: ShardReplica, now_ms: float, turn: Turn, expired: C
             break
 
 
-def _catch_up(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> None:
+def _catch_up(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
     """Let parked documents apply what they lack, until `expired()`."""
     for parked in replica.catching_up:
         try:
@@ -49,13 +49,13 @@ def _catch_up(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callabl
             return
 
 
-def give_up(replica: ShardReplica, parked: Parked, now_ms: float, turn: Turn) -> None:
+def give_up(replica: ShardReplica, parked: Parked, now_ms: float, turn: ReadyBuilder) -> None:
     """Halt at a command that another replica has applied, and that this one cannot finish."""
     _stop_at(replica, parked.command.entry, parking.giving_up(parked), now_ms, turn)
 
 
 def _stop_at(
-    replica: ShardReplica, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn
+    replica: ShardReplica, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
 ) -> None:
     """A parked document cannot apply an entry that the others have passed. The whole replica returns to that entry."""
     replica.applied = LogIndex(index - 1)
@@ -64,7 +64,7 @@ def _stop_at(
     _stop_apply(replica, error, now_ms, turn)
 
 
-def _apply_some(replica: ShardReplica, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> bool:
+def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> bool:
     """Apply the entries of one read of the log. False when apply must stop for this turn."""
     first = LogIndex(replica.applied + 1)
     last = replica.raft.commit_index if replica.health.may_apply else replica.replay_to
@@ -93,9 +93,9 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: Turn, expired: Calla
     return True
 
 
-def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: Turn) -> bool:
+def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
     """False when the entry cannot be applied now; `health` says why."""
-    proposed = replica.intake.proposed_at(index, term)
+    proposed = replica.request_tracker.proposed_at(index, term)
     try:
         if payload[0] == SPLIT_MARK:
             if replica.cache.parked:
@@ -119,17 +119,19 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
     for interrupted in replica.applier.interrupted:
         parking.park(replica, interrupted, turn)
     if proposed is not None:
-        replica.intake.applied(proposed, turn)
+        replica.request_tracker.applied(proposed, turn)
     for live in changed:
         replica.fanout.changed(live)
-        replica.intake.changed(live, turn)
-        if replica.on_decisions is not None and live.id.key == SYSTEM_KEY:
-            replica.on_decisions(live, turn)
+        replica.request_tracker.changed(live, turn)
+        if replica.on_metadata is not None and live.id.key == SYSTEM_KEY:
+            replica.on_metadata(live, turn)
             turn.complete = len(turn.batch.operations)  # the node may have written for other shards
     return True
 
 
-def _look_ahead(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: Turn) -> Mapping[int, Isolation]:
+def _look_ahead(
+    replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder
+) -> Mapping[int, Isolation]:
     """The isolated commands of an entry. If the entry isolates an earlier command, check that this replica has not run it.
 
     Raises ApplyHalted or StorageDamaged.
@@ -144,7 +146,9 @@ def _look_ahead(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     return replica.isolations.of_entry(index, term, payload, replica.raft.commit_index)
 
 
-def _stop_apply(replica: ShardReplica, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: Turn) -> None:
+def _stop_apply(
+    replica: ShardReplica, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
+) -> None:
     """The next entry cannot be applied."""
     if isinstance(error, CodeMissing):
         replica.health = replica.health.after(HealthEvent.CODE_MISSING, error.message)
@@ -158,16 +162,16 @@ def _stop_apply(replica: ShardReplica, error: ApplyHalted | CodeMissing | Storag
         replica.health = replica.health.after(
             HealthEvent.APPLY_FAILED, error.message, None if suspect is None else int(suspect)
         )
-        replica.intake.answer_all(turn)
+        replica.request_tracker.answer_all(turn)
     if replica.applier.within_entry:
         _rewind(replica, now_ms, turn)
 
 
-def _rewind(replica: ShardReplica, now_ms: float, turn: Turn) -> None:
+def _rewind(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
     """Return to the stored records and replay the log, as after a restart: the cache was discarded within an entry."""
-    replica.intake.clock.raise_to(replica.applier.now_ms, now_ms)
-    replica.intake.stop_leading()
-    replica.intake.answer_all(turn)
+    replica.request_tracker.clock.raise_to(replica.applier.now_ms, now_ms)
+    replica.request_tracker.stop_leading()
+    replica.request_tracker.answer_all(turn)
     replica.applied = replica.log.snapshot.index
     replica.cache.lineage = replica.raft.configuration_at(replica.applied).lineage
     replica.split_staging = replica.cache.on_change = None

@@ -30,11 +30,11 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     files_checked: whether the shard's large files that count as archived are known to be in that archive. refills: how
     often a leader has started over, because the store was another one or had lost objects.
 
-    base_folder, logs: the objects that an audit looks for (`cluster.pump.archiving.audit`). The logs are the newest object with
+    base_folder, logs: the objects that an audit looks for (`cluster.core.archiving.audit`). The logs are the newest object with
     entries after the base, an earlier one, and those between them that a rollback may have removed unnoticed.
     healed: the last archived entry with a heal; no earlier base counts. gap: the archive lacks entries, and has no base after
     them yet. logs_dropped: there were too many doubtful log objects for `logs`, so no audit can vouch for the base.
-    foreign: the id of the last archive found to hold another history of the shard (`cluster.pump.archiving.ownership`).
+    foreign: the id of the last archive found to hold another history of the shard (`cluster.core.archiving.ownership`).
     days: the first log object with entries after the base, and the first of each later day. Audits look for them too.
     """
 

@@ -18,7 +18,7 @@ from cluster.shard.apply.runner import RunningMarker
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.isolations import Isolations
 from cluster.shard.members import Members
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
@@ -30,7 +30,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader
-from cluster.shard.reads.viewers import USUAL_CROWDS, CrowdLimits
+from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Shard
 from cluster.storage.engine import Engine
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class Dependencies:
     """What all replicas of a node share.
 
     entropy: returns n bytes from the operating system. cache_bytes_max: per shard. checkpoints: False leaves records unwritten,
@@ -63,7 +63,7 @@ class Surroundings:
     checkpoints: bool = True
     compaction: CompactionConfig = field(default_factory=CompactionConfig)
     commands_max: int = COMMANDS_MAX
-    crowds: CrowdLimits = USUAL_CROWDS
+    crowds: WatchGroupLimits = USUAL_CROWDS
     power_lost_before: int = 0
 
 
@@ -106,11 +106,11 @@ def open_replica(
     replica: ReplicaId,
     members: Members,
     first: Configuration,
-    around: Surroundings,
+    around: Dependencies,
     liveness: Liveness,
     now_ms: float,
     entered: Term,
-    on_decisions: Callable[[LiveDocument, Turn], None] | None = None,
+    on_metadata: Callable[[LiveDocument, ReadyBuilder], None] | None = None,
 ) -> ShardReplica:
     """Open this node's replica of `shard`. A replica without stored data is empty.
 
@@ -193,5 +193,5 @@ def open_replica(
         fanout=fanout,
         compaction=around.compaction,
         now_ms=now_ms,
-        on_decisions=on_decisions,
+        on_metadata=on_metadata,
     )

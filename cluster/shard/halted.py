@@ -8,15 +8,15 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.halts import HaltQuery, Progress
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument, decode_head
 from cluster.shard.model.entries import (
     SEED_BYTES,
     SPLIT_MARK,
     Abort,
-    Command,
     IsolatingEntry,
     Isolation,
+    LogCommand,
     decode_entry,
     encode_entry,
     entry_time_ms,
@@ -40,7 +40,7 @@ def halted_document(replica: ShardReplica) -> DocumentId | None:
     return DocumentId(command.space, command.key)
 
 
-def command_at(replica: ShardReplica, place: CommandPlace) -> Command:
+def command_at(replica: ShardReplica, place: CommandPlace) -> LogCommand:
     """A command in a replica's log. Raises StorageDamaged."""
     return decode_entry(_payload(replica, place.entry)).commands[place.offset]
 
@@ -115,7 +115,7 @@ def isolating_entry(
     return encode_entry(IsolatingEntry(semantics, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
 
 
-def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: Turn) -> None:
+def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: ReadyBuilder) -> None:
     """Have a replica rebuilt if it ran a command that was isolated without it. Its document is in the old epoch then.
 
     Raises StorageDamaged.
@@ -131,7 +131,7 @@ def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: Turn
     if record is not None and decode_head(record).epoch < isolation.epoch:
         replica.health = replica.health.after(HealthEvent.STATE_WRONG, "it had applied a command that is isolated now")
         replica.stored.replace_history(document, isolation, replica.applied, turn.batch)
-        replica.intake.answer_all(turn)
+        replica.request_tracker.answer_all(turn)
 
 
 def _payload(replica: ShardReplica, index: LogIndex) -> bytes:

@@ -5,7 +5,7 @@ event begins and ends. Several conditions can hold at once; each has a reason fo
 
 A replica that may not lead still votes and acknowledges entries, so the shard keeps its quorum. Damaged and diverged state is
 replaced from the leader. So is a replica that has halted at a command, if another one has applied it; otherwise an operator
-isolates the command (`cluster.pump.replicas.halts`).
+isolates the command (`cluster.core.replicas.halts`).
 """
 
 from __future__ import annotations

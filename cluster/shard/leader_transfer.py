@@ -15,7 +15,7 @@ from cluster.empty import NO_ENTRIES
 from cluster.ids import ReplicaId, Term
 from cluster.raft.core import Raft
 from cluster.raft.events import Transfer
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -30,7 +30,7 @@ class LeaderTransfer:
         self._term = Term(0)
         self._tried: dict[ReplicaId, int] = NO_ENTRIES
 
-    def attempt(self, leader: ShardReplica, now_ms: float, turn: Turn, wrong_clocks: Collection[ReplicaId]) -> None:
+    def attempt(self, leader: ShardReplica, now_ms: float, turn: ReadyBuilder, wrong_clocks: Collection[ReplicaId]) -> None:
         """Begin a transfer, unless one is in progress or there is no other voter."""
         successor = self._successor(leader.raft, wrong_clocks)
         if successor is not None:

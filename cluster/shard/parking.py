@@ -2,7 +2,7 @@
 
 Apply drops the document from memory and skips its commands. The document is loaded from its record again, and follows the log
 at its own pace: up to the interrupted command, and beyond once the log has aborted that or the replica may run it again
-(`cluster.pump.replicas.aborts`). When it has caught up, it is an ordinary document again. Documents cannot see each other, so
+(`cluster.core.replicas.aborts`). When it has caught up, it is an ordinary document again. Documents cannot see each other, so
 the order between them does not matter.
 
 Invariant: the log is not cut, shipped to the archive or covered by a snapshot beyond `ShardReplica.settled`, so the entries
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.errors import ApplyHalted
 from cluster.ids import LogIndex, Term
 from cluster.shard.apply.applier import Applier, Interrupted
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SPLIT_MARK
 from cluster.shard.model.epochs import raise_epoch
 from cluster.shard.model.parked import Parked
@@ -38,7 +38,7 @@ def patience_of(replica: ShardReplica) -> float:
     return 1.0 if replica.leads else FOLLOWER_PATIENCE
 
 
-def park(replica: ShardReplica, interrupted: Interrupted, turn: Turn) -> None:
+def park(replica: ShardReplica, interrupted: Interrupted, turn: ReadyBuilder) -> None:
     """Park a document. Gateways open its watches again when it is back."""
     before = replica.cache.parked.get(interrupted.document)
     parked = Parked(interrupted.document, interrupted.command, interrupted.cause, interrupted.command.entry)
@@ -47,7 +47,7 @@ def park(replica: ShardReplica, interrupted: Interrupted, turn: Turn) -> None:
     replica.fanout.end_document(parked.id, parked.refusal, turn)
 
 
-def retry(replica: ShardReplica, parked: Parked, turn: Turn) -> None:
+def retry(replica: ShardReplica, parked: Parked, turn: ReadyBuilder) -> None:
     """Run the command again, with more patience. The caller knows that it will not be aborted with this replica's promise."""
     replica.isolations.release(parked.command, turn.batch)
     parked.waits, parked.retried = False, True
@@ -64,7 +64,7 @@ def can_catch_up(replica: ShardReplica, parked: Parked) -> bool:
 
 
 def catch_up(
-    replica: ShardReplica, parked: Parked, applier: Applier, now_ms: float, turn: Turn, expired: Callable[[], bool]
+    replica: ShardReplica, parked: Parked, applier: Applier, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]
 ) -> None:
     """Apply the entries that a document lacks, until it must wait or `expired()`. Raises what `Applier.apply` raises."""
     cache, raft = replica.cache, replica.raft
@@ -83,11 +83,11 @@ def catch_up(
                     return
     if not parked.waits:
         cache.unpark(parked)
-        replica.intake.changed(parked.live, turn)
+        replica.request_tracker.changed(parked.live, turn)
         replica.retry_apply()
 
 
-def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, now_ms: float, turn: Turn) -> bool:
+def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
     """Apply the next entry to a parked document. False if one of its commands has parked it again."""
     index, live, applier = parked.next_index, parked.live, parked.applier
     assert live is not None, "the document is loaded"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.errors import ClusterError, NotLeader, StorageDamaged, StorageError, Unavailable
 from cluster.session.failures import failure_of
 from cluster.session.operations import Failure, Operation, Reply
-from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 
 UNREADABLE = Unavailable("this replica cannot read its state and leaves it to another", retry_after_ms=100)
 """The answer to a client when a record cannot be read. Another replica can answer, so the client needs no details."""
@@ -35,12 +35,12 @@ def failure_for_clients(error: ClusterError) -> Failure:
     return failure_of(error)
 
 
-def refuse(stream: StreamKey, operation: Operation, error: ClusterError, turn: Turn) -> None:
+def refuse(stream: StreamKey, operation: Operation, error: ClusterError, turn: ReadyBuilder) -> None:
     """Answer an operation with `error`. See `failure_for_clients`."""
     turn.reply(stream, Reply(operation.id, failure=failure_for_clients(error)))
 
 
-def refuse_all(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterError, turn: Turn) -> None:
+def refuse_all(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterError, turn: ReadyBuilder) -> None:
     """The same for all of these operations."""
     failure = failure_for_clients(error)
     for stream, operations in asked:
@@ -48,7 +48,7 @@ def refuse_all(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterErr
             turn.reply(stream, Reply(operation.id, failure=failure))
 
 
-def redirect(reads: list[tuple[StreamKey, Operation]], leader: str, turn: Turn) -> None:
+def redirect(reads: list[tuple[StreamKey, Operation]], leader: str, turn: ReadyBuilder) -> None:
     """Answer these reads with NotLeader. leader: empty if it is not known."""
     for stream, operation in reads:
         refuse(stream, operation, NotLeader("this replica does not lead", leader=leader), turn)

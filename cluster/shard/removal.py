@@ -7,7 +7,7 @@ Log lost: the log does not have an entry that the replica acknowledged, so its d
 14). The replica cannot know this by itself. Its leader knows what was acknowledged and tells it, and the replica checks the
 claim against its own log. The claim cannot be outdated: within one term a follower never truncates what it acknowledged to the
 leader of that term. A log that cannot be read counts as lost too; the replica finds that out alone.
-`cluster.pump.replicas.lost_logs` replaces such replicas.
+`cluster.core.replicas.lost_logs` replaces such replicas.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntriesReply
-from cluster.shard.messages.turn import LogShortItem, RemovedItem, Turn
+from cluster.shard.messages.ready import LogShortItem, ReadyBuilder, RemovedItem
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -36,7 +36,7 @@ def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> Remove
     return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, teller.leader_node or NodeId(""))
 
 
-def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: Turn) -> None:
+def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: ReadyBuilder) -> None:
     """Once the newest configuration is committed, the leader tells the replicas that it removed. Every replica then clears
     `removed`. A replica that misses the message asks later.
     """

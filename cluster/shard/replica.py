@@ -1,6 +1,6 @@
 """One replica of one shard: Raft, its log, its documents and its viewers.
 
-The pump calls it. What it wants done (writes, messages, answers) goes into a `Turn`. A turn of a replica has two parts:
+The pump calls it. What it wants done (writes, messages, answers) goes into a `ReadyBuilder`. A turn of a replica has two parts:
 
 1. `step` takes messages, proposals and reads, and may ask to persist something.
 2. After the node's write, `apply` applies committed entries (`cluster.shard.applying`), which produces answers and deltas.
@@ -39,12 +39,11 @@ from cluster.shard.applying import apply_committed
 from cluster.shard.archived import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
 from cluster.shard.health import WELL, HealthEvent
-from cluster.shard.intake import Intake
 from cluster.shard.isolations import Isolations
 from cluster.shard.leader_transfer import LeaderTransfer
 from cluster.shard.members import Members
 from cluster.shard.messages.divergence import AppliedItem
-from cluster.shard.messages.turn import RaftItem, StreamKey, Turn
+from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.directory import Isolated
 from cluster.shard.model.document import LiveDocument
@@ -57,6 +56,7 @@ from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.totals import Totals
 from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
+from cluster.shard.request_tracker import RequestTracker
 from cluster.shard.slewed_clock import SlewedClock
 from cluster.shard.split import Child, is_unconfirmed
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
@@ -90,7 +90,6 @@ class ShardReplica:
         "fanout",
         "health",
         "id",
-        "intake",
         "interval_changed",
         "isolation_ready",
         "isolations",
@@ -98,11 +97,12 @@ class ShardReplica:
         "malformed_messages",
         "members",
         "node",
-        "on_decisions",
+        "on_metadata",
         "raft",
         "recent_leaders",
         "replay_to",
         "replica",
+        "request_tracker",
         "resting",
         "retention",
         "shard",
@@ -130,7 +130,7 @@ class ShardReplica:
         fanout: Fanout,
         compaction: CompactionConfig,
         now_ms: float,
-        on_decisions: Callable[[LiveDocument, Turn], None] | None = None,
+        on_metadata: Callable[[LiveDocument, ReadyBuilder], None] | None = None,
     ) -> None:
         self.shard = shard
         self.id: ShardId = shard.shard
@@ -167,9 +167,9 @@ class ShardReplica:
         self.cache = cache
         self.fanout = fanout
         self.applier = applier
-        self.on_decisions = on_decisions
+        self.on_metadata = on_metadata
         clock = SlewedClock(stored.metadata().now_ms, now_ms)
-        self.intake = Intake(self, batcher, applier, reader, fanout, clock)
+        self.request_tracker = RequestTracker(self, batcher, applier, reader, fanout, clock)
 
         self._compaction = compaction
         self._compact_looked_at = self.applied
@@ -260,11 +260,11 @@ class ShardReplica:
     @property
     def time_ms(self) -> int:
         """The shard's time. No later proposal may have an earlier one."""
-        return self.intake.time_ms
+        return self.request_tracker.time_ms
 
     def time_at(self, now_ms: float, wall_ms: float) -> int:
         """The time that a command would get now. wall_ms: what the leader takes for the wall clock."""
-        return self.intake.clock.read(now_ms, wall_ms)
+        return self.request_tracker.clock.read(now_ms, wall_ms)
 
     @property
     def deadline_ms(self) -> float:
@@ -281,7 +281,7 @@ class ShardReplica:
     @property
     def wakes_ms(self) -> float:
         """When the next `step` has work even if nothing arrives, by this node's clock."""
-        wakes_ms = min(self.deadline_ms, self.intake.deadline_ms)
+        wakes_ms = min(self.deadline_ms, self.request_tracker.deadline_ms)
         return wakes_ms if self.cache.totals is None else min(wakes_ms, self.cache.totals.deadline_ms)
 
     @property
@@ -292,7 +292,7 @@ class ShardReplica:
     @property
     def due_ms(self) -> float:
         """When alarms or asks of documents are due, in Unix milliseconds. Only the leader proposes them."""
-        return self.intake.due_ms if self.leads and self.health.may_propose else _NEVER
+        return self.request_tracker.due_ms if self.leads and self.health.may_propose else _NEVER
 
     @property
     def at_rest(self) -> bool:
@@ -300,7 +300,7 @@ class ShardReplica:
         stored = self.stored
         return (
             self.health is WELL
-            and self.intake.at_rest
+            and self.request_tracker.at_rest
             and self.cache.totals is None
             and not self.cache.parked
             and self.split_staging is None
@@ -328,12 +328,12 @@ class ShardReplica:
     @property
     def is_used(self) -> bool:
         """Whether clients may wait for what this replica applies."""
-        return self.leads or self.intake.reads_wait or bool(self.fanout.documents)
+        return self.leads or self.request_tracker.reads_wait or bool(self.fanout.documents)
 
     @property
     def answers_wait(self) -> bool:
         """Whether `apply` has reads to answer, viewers to serve or parked documents to advance although no entry waits."""
-        return self.intake.answerable(self.applied) or bool(self.catching_up)
+        return self.request_tracker.answerable(self.applied) or bool(self.catching_up)
 
     @property
     def needs_housekeeping(self) -> bool:
@@ -349,12 +349,12 @@ class ShardReplica:
     @property
     def reads_await_confirmation(self) -> bool:
         """Whether reads wait for a round of heartbeats that confirms leadership."""
-        return self.intake.reads_await_confirmation
+        return self.request_tracker.reads_await_confirmation
 
     @property
     def needs_step(self) -> bool:
         """Whether the next `step` has work even if nothing arrives."""
-        return self.intake.needs_step or (self.cache.totals is not None and self.cache.totals.busy)
+        return self.request_tracker.needs_step or (self.cache.totals is not None and self.cache.totals.busy)
 
     # -- inputs: kept until the next step ----------------------------------------------------------------------------
 
@@ -366,11 +366,11 @@ class ShardReplica:
         self._messages.append((sender, message))
 
     def submit(self, stream: StreamKey, operations: list[Operation]) -> None:
-        self.intake.submit(stream, operations)
+        self.request_tracker.submit(stream, operations)
 
     # -- step --------------------------------------------------------------------------------------------------------
 
-    def step(self, now_ms: float, wall_ms: int, turn: Turn) -> None:
+    def step(self, now_ms: float, wall_ms: int, turn: ReadyBuilder) -> None:
         """Process everything that arrived."""
         if self._messages:
             messages, self._messages = self._messages, NO_ITEMS
@@ -380,26 +380,26 @@ class ShardReplica:
             self.handle(Deadline(), now_ms, turn)
         if self.cache.totals is not None and (self.cache.totals.busy or now_ms >= self.cache.totals.deadline_ms):
             self._count_on(self.cache.totals, now_ms, turn)
-        self.intake.take(now_ms, wall_ms, turn)
+        self.request_tracker.take(now_ms, wall_ms, turn)
         self._note_damage(turn)
         if self.fanout.owes:
             self.fanout.serve_answered(turn)
-        self.intake.ask(now_ms, turn)
+        self.request_tracker.ask(now_ms, turn)
 
-    def _count_on(self, totals: Totals, now_ms: float, turn: Turn) -> None:
+    def _count_on(self, totals: Totals, now_ms: float, turn: ReadyBuilder) -> None:
         """Count documents for the aggregates that somebody has asked for, or watches."""
         try:
             if totals.count_on(now_ms):
-                self.intake.ask_again()
+                self.request_tracker.ask_again()
         except CodeMissing:
-            self.intake.ask_again()  # who waits is told so
+            self.request_tracker.ask_again()  # who waits is told so
         except StorageDamaged as error:
             self.found_unreadable(error.message, turn)
         except ApplyHalted as error:
             self._halt(error, turn)
-        self.intake.queue_due_questions()
+        self.request_tracker.queue_due_questions()
 
-    def _process(self, sender: ReplicaId, message: Message, now_ms: float, turn: Turn) -> None:
+    def _process(self, sender: ReplicaId, message: Message, now_ms: float, turn: ReadyBuilder) -> None:
         kind = type(message)
         if kind is TimeoutNow and not self.may_campaign:
             return  # it would lead and serve nobody; the leader tries the next voter
@@ -415,7 +415,7 @@ class ShardReplica:
         if self.amnesia is not None and isinstance(message, AppendEntries):
             self.amnesia.followed(self.raft, message)
 
-    def handle(self, event: Event, now_ms: float, turn: Turn) -> Effects:
+    def handle(self, event: Event, now_ms: float, turn: ReadyBuilder) -> Effects:
         """Pass an event to Raft and add its effects to the turn."""
         if not self.health.may_vote:
             return Effects()
@@ -460,7 +460,7 @@ class ShardReplica:
         if self._removed and effects.committed is not None:
             tell_removed(self, self._removed, turn)
         if effects.reads_ready or effects.reads_leased or effects.reads_refused:
-            self.intake.confirm_reads(effects, turn)
+            self.request_tracker.confirm_reads(effects, turn)
         turn.round_needed |= effects.round_needed
         if effects.snapshot_to:
             self.snapshots_wanted = self.snapshots_wanted + effects.snapshot_to
@@ -481,14 +481,14 @@ class ShardReplica:
         if self.health.suspected_offset is not None and self.next_index in decided:
             self.health = self.health.after(HealthEvent.DECISIONS_CHANGED)
 
-    def silence(self, error: StorageDamaged, turn: Turn) -> None:
+    def silence(self, error: StorageDamaged, turn: ReadyBuilder) -> None:
         """The log, or a message about it, contradicts Raft's guarantees. This replica takes no part in Raft any more. Other
         shards of the node go on.
         """
         self.health = self.health.after(HealthEvent.LOG_CONTRADICTED, error.message)
         if is_on_disk(error):
             self.health = self.health.after(HealthEvent.LOG_LOST, error.message)
-        self.intake.answer_all(turn)
+        self.request_tracker.answer_all(turn)
 
     def tell_applied(self, leader: ReplicaId) -> AppliedItem:
         """What this replica's apply did, for its leader to compare."""
@@ -496,60 +496,60 @@ class ShardReplica:
         digest.told = digest.index
         return AppliedItem(self.id, self.replica, leader, digest.origin, digest.index, digest.total)
 
-    def peer_acked(self, peer: ReplicaId, term: Term, sent_at_ms: float, now_ms: float, turn: Turn) -> None:
+    def peer_acked(self, peer: ReplicaId, term: Term, sent_at_ms: float, now_ms: float, turn: ReadyBuilder) -> None:
         self.handle(PeerAcked(peer, term, sent_at_ms), now_ms, turn)
 
-    def peer_unreachable(self, node: NodeId, now_ms: float, turn: Turn) -> None:
+    def peer_unreachable(self, node: NodeId, now_ms: float, turn: ReadyBuilder) -> None:
         replica = self.members.replica_on(node)
         if replica is not None and replica != self.replica:
             self.handle(PeerUnreachable(replica), now_ms, turn)
 
-    def snapshot_failed(self, peer: ReplicaId, now_ms: float, turn: Turn) -> None:
+    def snapshot_failed(self, peer: ReplicaId, now_ms: float, turn: ReadyBuilder) -> None:
         self.handle(SnapshotFailed(peer), now_ms, turn)
 
-    def _on_role_change(self, turn: Turn) -> None:
+    def _on_role_change(self, turn: ReadyBuilder) -> None:
         """If leadership was lost, answer everybody who waits. What was proposed may still commit, so its outcome is unknown."""
         self.retention = self.retention.forget_interrupted()
         if self.leads:
             self._must_campaign = False
             if self.amnesia is not None:
                 self.amnesia.elected(self.raft)
-        if self.leads and self.intake.led_term in (None, self.raft.term):
+        if self.leads and self.request_tracker.led_term in (None, self.raft.term):
             return
-        self.intake.stop_leading()
-        self.intake.answer_all(turn)
+        self.request_tracker.stop_leading()
+        self.request_tracker.answer_all(turn)
 
     def note_leader(self) -> None:
         """Remember who leads the present term. Only leaders answer clients, so only they can have acknowledged a command."""
         if self.raft.leader is not None:
             self.recent_leaders = (*self.recent_leaders[2 - 2 * LEADERS_KEPT :], self.raft.term, self.raft.leader)
 
-    def hand_over(self, now_ms: float, turn: Turn, wrong_clocks: Collection[ReplicaId]) -> None:
+    def hand_over(self, now_ms: float, turn: ReadyBuilder, wrong_clocks: Collection[ReplicaId]) -> None:
         """Transfer leadership, because this leader may not serve. wrong_clocks: the voters whose clocks are wrong."""
         if self._leader_transfer is None:
             self._leader_transfer = LeaderTransfer()
         self._leader_transfer.attempt(self, now_ms, turn, wrong_clocks)
 
-    def give_way(self, peer: ReplicaId, applied: LogIndex, now_ms: float, turn: Turn) -> bool:
+    def give_way(self, peer: ReplicaId, applied: LogIndex, now_ms: float, turn: ReadyBuilder) -> bool:
         """Apply is stalled, and a peer says what it has applied. A new leader transfers leadership to one that is further: it
         may have won only because it had the longest log. Returns whether it tried that.
         """
-        gives = self.leads and self.intake.led_term is None and applied > self.applied
+        gives = self.leads and self.request_tracker.led_term is None and applied > self.applied
         if gives:
             self.handle(Transfer(peer), now_ms, turn)
         return gives
 
-    def stop(self, turn: Turn) -> None:
+    def stop(self, turn: ReadyBuilder) -> None:
         """Take this replica down: answer everybody who waits here. It must not be used afterwards."""
         self.health = self.health.after(HealthEvent.STOPPED)
         self.cache.directory.files.replica_left = self.cache.directory.files.has_news = True
-        self.intake.answer_all(turn)
+        self.request_tracker.answer_all(turn)
         if self.archive is not None:
             self.archive.release()
 
     # -- apply -------------------------------------------------------------------------------------------------------
 
-    def apply(self, now_ms: float, turn: Turn, expired: Callable[[], bool], clock: Callable[[], float]) -> None:
+    def apply(self, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], clock: Callable[[], float]) -> None:
         """Apply committed entries until there are none or `expired()`. Then serve viewers and answer reads.
 
         If there is no time for all viewers, the next call goes on with them, and everything else waits: the state that they are
@@ -563,18 +563,20 @@ class ShardReplica:
             if self.fanout.unfinished:
                 return
         apply_committed(self, now_ms, turn, expired)
-        self.intake.clock.raise_to(self.applier.now_ms, now_ms)
+        self.request_tracker.clock.raise_to(self.applier.now_ms, now_ms)
         self.fanout.flush(turn, expired)
         if self.fanout.unfinished:
             return
         if self.health.may_lead:
-            self.intake.answer_reads(self.applied, now_ms, turn, expired, clock)
+            self.request_tracker.answer_reads(self.applied, now_ms, turn, expired, clock)
             self._note_damage(turn)
         if self.fanout.owes:
             self.fanout.serve_answered(turn)
-        begins = self.leads and self.intake.led_term is None and self.applied == self.raft.applied_index  # not during a replay
+        begins = (
+            self.leads and self.request_tracker.led_term is None and self.applied == self.raft.applied_index
+        )  # not during a replay
         if begins and self.raft.term_of(self.applied) == self.raft.term:
-            self.intake.lead(self.raft.term)
+            self.request_tracker.lead(self.raft.term)
         if self.applied - self._compact_looked_at >= self._compaction.every_entries:
             self.compact(now_ms, turn)
 
@@ -582,28 +584,28 @@ class ShardReplica:
         """no_room: why the node's disk takes no entries now; empty if it does."""
         self.health = self.health.after(HealthEvent.ROOM_GONE if no_room else HealthEvent.ROOM_BACK, no_room)
 
-    def _halt(self, error: ApplyHalted, turn: Turn) -> None:
+    def _halt(self, error: ApplyHalted, turn: ReadyBuilder) -> None:
         """This node cannot run a document's code outside of apply. Clients that wait ask the next leader."""
         if not self.health.halted:
             self.health = self.health.after(HealthEvent.APPLY_FAILED, error.message)
-        self.intake.answer_all(turn)
+        self.request_tracker.answer_all(turn)
 
-    def found_unreadable(self, what: str, turn: Turn) -> None:
+    def found_unreadable(self, what: str, turn: ReadyBuilder) -> None:
         """Stored state cannot be read. Stop serving; clients that wait ask the next leader."""
         self.health = self.health.after(HealthEvent.STATE_UNREADABLE, what)
-        self.intake.answer_all(turn)
+        self.request_tracker.answer_all(turn)
 
-    def found_diverged(self, what: str, document: DocumentId, turn: Turn) -> None:
+    def found_diverged(self, what: str, document: DocumentId, turn: ReadyBuilder) -> None:
         """The majority has another state of this document.
 
         Commands in flight are still answered: they are in the log, and the answers of all other documents are right. Watches of
         this document end, because what they showed may be contradicted.
         """
         self.health = self.health.after(HealthEvent.DIVERGENCE_FOUND, what)
-        self.intake.refuse_reads(turn)
+        self.request_tracker.refuse_reads(turn)
         self.fanout.end_document(document, PositionRewound(f"{document} is taken over from its other replicas"), turn)
 
-    def _note_damage(self, turn: Turn) -> None:
+    def _note_damage(self, turn: ReadyBuilder) -> None:
         """Operations that met damaged state were answered one by one. The damage concerns the whole replica, and so does code
         that this node cannot run.
         """
@@ -616,14 +618,14 @@ class ShardReplica:
 
     # -- housekeeping ------------------------------------------------------------------------------------------------
 
-    def housekeep(self, now_ms: float, turn: Turn, expired: Callable[[], bool]) -> bool:
+    def housekeep(self, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> bool:
         """Write and evict documents. Called about once a second while something is unsaved or in memory; again in the next turn
         if it returns False, because it stopped when `expired()`.
         """
         self.retry_apply()
         try:
-            if self.on_decisions is not None:
-                self.on_decisions(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
+            if self.on_metadata is not None:
+                self.on_metadata(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
             if self.cache.totals is not None and not self.cache.unfinished:  # it counts housekeepings, not slices of them
                 self.cache.totals.housekeep()
         except CodeMissing:
@@ -638,7 +640,7 @@ class ShardReplica:
         has_room = not self.health.no_room
         return self.cache.housekeep(now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
 
-    def decisions_changed(self, isolated: list[Isolated]) -> bool:
+    def metadata_changed(self, isolated: list[Isolated]) -> bool:
         """There is new code, or commands were isolated: apply may be able to go on. Returns whether it waited.
 
         isolated: by the system document, as releases before 0.4 do it. A replica that ran such a command has a state that no
@@ -660,26 +662,28 @@ class ShardReplica:
             self.health = self.health.after(HealthEvent.RETRY)
         return stalled
 
-    def save_all(self, turn: Turn) -> None:
+    def save_all(self, turn: ReadyBuilder) -> None:
         """Write all records, so that the stored shard stands at the applied index."""
         if self.health.damaged:
             return
         self.cache.save_all(turn.batch)
         self.stored.save_metadata(ShardMetadata(self.time_ms), turn)
 
-    def checkpoint(self, turn: Turn) -> None:
+    def checkpoint(self, turn: ReadyBuilder) -> None:
         """Write all records, and note that the replica needs no applied entry when it is opened again."""
         if not (self.health.damaged or self.health.failed):
             self.save_all(turn)
             self.cache.note_written(self.applied, turn.batch)
 
-    def save_some(self, through: LogIndex, turn: Turn) -> bool:
+    def save_some(self, through: LogIndex, turn: ReadyBuilder) -> bool:
         """Write some of the records that lack entries up to `through`. Returns whether that was the rest."""
         if self.health.damaged:
             return True
         return self.cache.save_some(through, turn.batch)
 
-    def install(self, meta: SnapshotMeta, metadata: ShardMetadata, *, resets_log: bool, now_ms: float, turn: Turn) -> None:
+    def install(
+        self, meta: SnapshotMeta, metadata: ShardMetadata, *, resets_log: bool, now_ms: float, turn: ReadyBuilder
+    ) -> None:
         """Replace this replica's state by the generation that was received. Apply continues after `meta`."""
         assert not self.leads, "a leader's state comes from its own log"
         self.split_staging = None  # it copied records that are replaced now
@@ -691,13 +695,13 @@ class ShardReplica:
             self.raft.applied_to(meta.index)
         self._compact_looked_at = meta.index
         self.applier.now_ms = 0
-        self.intake.clock.raise_to(metadata.now_ms, now_ms)
+        self.request_tracker.clock.raise_to(metadata.now_ms, now_ms)
         self.health = self.health.after(HealthEvent.SNAPSHOT_INSTALLED)
         self.replay_to = meta.index
         self.isolations.snapshot_installed(meta.index, turn.batch)
         self.digest.restart(meta.index)
 
-    def cut_old_log(self, now_ms: float, turn: Turn) -> bool:
+    def cut_old_log(self, now_ms: float, turn: ReadyBuilder) -> bool:
         """Cut what was applied before the last call, however little it is. Returns whether anything was left of that."""
         old, self._old = min(self._old, self.applied), self.applied  # a snapshot may have stood before the last call
         lasts = old > self.log.snapshot.index
@@ -716,7 +720,7 @@ class ShardReplica:
         seeks_code = self.id == SYSTEM_SHARD and self.cache.directory.seeks_code
         return bool(self.cache.doubted) or seeks_code or is_unconfirmed(self)
 
-    def compact(self, now_ms: float, turn: Turn, old: LogIndex | None = None) -> None:
+    def compact(self, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:
         """Cut the log below what every record holds. Some of it is kept for followers that are a little behind, but nothing up
         to `old`.
         """

@@ -23,7 +23,7 @@ from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.amnesia import Amnesia
 from cluster.shard.archived import Archived
 from cluster.shard.isolations import Isolations
-from cluster.shard.model.document import RecordHead, decode_head
+from cluster.shard.model.document import CheckpointHead, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, decode_split
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
@@ -179,7 +179,7 @@ def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
     return line, LogIndex(index)
 
 
-def _heads(records: RecordStore) -> Iterator[tuple[DocumentId, RecordHead]]:
+def _heads(records: RecordStore) -> Iterator[tuple[DocumentId, CheckpointHead]]:
     """Raises StorageDamaged."""
     after = b""
     while pieces := records.scan_all(records.generation, after, SCAN_BYTES):

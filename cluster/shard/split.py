@@ -25,7 +25,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, decode_split, encode_split
 from cluster.shard.persistence.snapshot import found_stored
 from cluster.shard.persistence.split_data import GENERATION, NO_HEIR, SplitStaging
@@ -60,9 +60,9 @@ def prepare(replica: ShardReplica, split: Split) -> SplitStaging:
 def obstacle(replica: ShardReplica) -> str:
     """Why the leader of a shard must not split it now; empty if it may."""
     raft, staging = replica.raft, replica.split_staging
-    if not replica.serves or replica.intake.led_term is None or not replica.health.may_propose:
+    if not replica.serves or replica.request_tracker.led_term is None or not replica.health.may_propose:
         return "its leader is catching up"
-    if replica.intake.splitting:
+    if replica.request_tracker.splitting:
         return "the entry is on its way"
     if staging is None or not staging.ready:
         return "documents are being copied"
@@ -77,12 +77,12 @@ def obstacle(replica: ShardReplica) -> str:
     return ""
 
 
-def propose(replica: ShardReplica, now_ms: float, turn: Turn) -> bool:
+def propose(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> bool:
     """Append the entry that splits the shard. There must be no `obstacle`. False if Raft refuses; then nothing is changed."""
     staging = replica.split_staging
     assert staging is not None, "the split was prepared"
     entry = SplitEntry(SEMANTICS_MIN, staging.split, staging.end, voters_alone(replica.raft.configuration))
-    return replica.intake.propose_split(encode_split(entry), now_ms, turn)
+    return replica.request_tracker.propose_split(encode_split(entry), now_ms, turn)
 
 
 def voters_alone(configuration: Configuration) -> Configuration:
@@ -91,12 +91,12 @@ def voters_alone(configuration: Configuration) -> Configuration:
     return replace(configuration, learners=(), places=places)
 
 
-def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: Turn) -> bool:
+def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder) -> bool:
     """Apply the entry of a split. False if documents must be copied first; apply then waits. Raises StorageDamaged."""
     entry = decode_split(payload)
     split, (start, end) = entry.split, replica.cache.interval
     if not start < split.at < end:
-        replica.intake.split_applied(index, turn, moved=False)
+        replica.request_tracker.split_applied(index, turn, moved=False)
         return True  # this replica got a state from after the split
     heir = _id_in_new_shard(replica, entry.configuration, index)
     if heir is not None and prepare(replica, split).superseded:
@@ -112,7 +112,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         replica.child = _found(replica, heir, entry, index, term, turn)
     narrow(replica, (start, split.at), NO_HEIR if heir is None else split.child, turn)
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
-    replica.intake.split_applied(index, turn, moved=replica.leads)
+    replica.request_tracker.split_applied(index, turn, moved=replica.leads)
     return True
 
 
@@ -122,7 +122,7 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
     The new shard may be on one node alone then. A majority has the entry, but those who have not applied it would skip it by a
     snapshot. So every log keeps the entry meanwhile: none is cut, and no snapshot makes one begin behind it.
     """
-    decided, end = replica.cache.directory.decisions.shard_map, replica.cache.interval[1]
+    decided, end = replica.cache.directory.metadata.shard_map, replica.cache.interval[1]
     if replica.id == SYSTEM_SHARD or end == HASH_SPACE:
         return False
     if decided is None:  # this node was away since the cluster began
@@ -150,7 +150,7 @@ def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogInde
     return had[0] if had else ReplicaId(highest_of(first) + 1)
 
 
-def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: Turn) -> Child:
+def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: ReadyBuilder) -> Child:
     """Write the first state of the new shard's replica on this node. Its records are copied already. heir: its id."""
     split, configuration = entry.split, entry.configuration
     places = dict(configuration.places)
@@ -165,7 +165,7 @@ def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: Log
     return Child(split, shard, heir, configuration, term, replica.leads, replica.cache.copied_through)
 
 
-def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: Turn) -> None:
+def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: ReadyBuilder) -> None:
     """The shard owns less than before, because of a split, or of a snapshot from after one."""
     replica.split_staging = None
     replica.interval_changed = True

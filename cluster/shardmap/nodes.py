@@ -63,7 +63,7 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
 
     @property
     def gateway_address(self) -> str:
-        """The address for clients, unless the node announces another one: see `Decisions.client_address`."""
+        """The address for clients, unless the node announces another one: see `ClusterMetadata.client_address`."""
         return address_text(self.host, self.client_port)
 
     @property

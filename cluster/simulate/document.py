@@ -171,12 +171,12 @@ class Simulation:
         """
         bundle, root = bundle_of(cls)
         if self._program is not None:
-            bundle = as_deployed(bundle, self._node.pump.bundle(self._program.code_hash))
+            bundle = as_deployed(bundle, self._node.core.bundle(self._program.code_hash))
         program = BundleLoader(self._settings).load(bundle, origins(bundle, root))
         before = self._program
         if before is not None and before.code_hash != program.code_hash:
             if program.declaration.version == before.declaration.version and not keeps_state(before, program):
-                deployed = self._node.pump.directory.space(self.space)
+                deployed = self._node.core.directory.space(self.space)
                 raise version_stands(deployed, program.declaration.version, file=author_file(program))
             try:
                 check_successor([before], program, clients=None if force else before)

@@ -1,7 +1,7 @@
 """Turns a pump as a node's loop does, for simulated nodes.
 
 The order of one turn is that of `cluster.node.loop`: step, send, write, deliver, sync, apply, and again send, write, deliver.
-Or, for a node without peers, that of `cluster.pump.alone`.
+Or, for a node without peers, that of `cluster.core.alone`.
 What differs between simulated nodes (clocks, the network, how long a sync takes) is given to the driver as functions.
 """
 
@@ -11,11 +11,11 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import NamedTuple
 
+from cluster.core.alone import run_alone
+from cluster.core.lanes import Lane
+from cluster.core.node_core import NodeCore
+from cluster.core.outbox import Ready
 from cluster.ids import NodeId
-from cluster.pump.alone import run_alone
-from cluster.pump.lanes import Lane
-from cluster.pump.outbox import Output
-from cluster.pump.pump import Pump
 from cluster.session.operations import Delta, Operation, Reply
 from cluster.storage.engine import Batch
 from cluster.storage.memory import MemoryEngine
@@ -56,7 +56,7 @@ class Sync(NamedTuple):
     batches: int
 
 
-class PumpDriver:
+class CoreDriver:
     """One life of a simulated process: a pump, the engine that it writes to and the streams of its clients.
 
     now_ms, wall_ms: the monotonic and the wall clock.
@@ -67,7 +67,7 @@ class PumpDriver:
 
     def __init__(
         self,
-        pump: Pump,
+        core: NodeCore,
         engine: MemoryEngine,
         *,
         now_ms: Callable[[], float],
@@ -76,7 +76,7 @@ class PumpDriver:
         start_sync: Callable[[], None] | None = None,
         passed: Callable[[Point], None] = lambda point: None,
     ) -> None:
-        self.pump = pump
+        self.core = core
         self.engine = engine
         self.syncing: Sync | None = None
         self._now_ms = now_ms
@@ -91,35 +91,35 @@ class PumpDriver:
     @property
     def busy(self) -> bool:
         """Whether another turn has work to do without new input."""
-        return self.pump.busy or (self.pump.needs_sync and self.syncing is None)
+        return self.core.busy or (self.core.needs_sync and self.syncing is None)
 
     def turn(self) -> None:
         """Run one turn."""
-        pump = self.pump
-        if pump.has_unwritten:
-            self.carry_out(pump.flush(self._now_ms()))
-        if not pump.peers and self.syncing is None and self._start_sync == self.finish_sync:
+        core = self.core
+        if core.has_unwritten:
+            self.carry_out(core.flush(self._now_ms()))
+        if not core.peers and self.syncing is None and self._start_sync == self.finish_sync:
             self._turn_alone()
             return
-        output = pump.step(self._now_ms(), self._wall_ms())
+        output = core.step(self._now_ms(), self._wall_ms())
         self._passed(STEPPED)
         self.carry_out(output)
-        if pump.needs_sync and self.syncing is None:
-            self.syncing = Sync(pump.written, self.engine.batches_written)
+        if core.needs_sync and self.syncing is None:
+            self.syncing = Sync(core.written, self.engine.batches_written)
             self._start_sync()
         self._passed(APPLYING)
-        output = pump.apply(self._now_ms())
+        output = core.apply(self._now_ms())
         self._passed(APPLIED)
         self.carry_out(output)
 
     def _turn_alone(self) -> None:
-        """See `cluster.pump.alone`."""
+        """See `cluster.core.alone`."""
 
         def write(batch: Batch) -> None:
             self.engine.write(batch)
             self._passed(WRITTEN)
 
-        held, needs_sync = run_alone(self.pump, lambda step: step(self._now_ms()), self._wall_ms, write, lambda: False)
+        held, needs_sync = run_alone(self.core, lambda step: step(self._now_ms()), self._wall_ms, write, lambda: False)
         if needs_sync:
             self.engine.sync()
             self._passed(SYNCED)
@@ -131,19 +131,19 @@ class PumpDriver:
         sync, self.syncing = self.syncing, None
         self.engine.sync_through(sync.batches)
         self._passed(SYNCED)
-        output = self.pump.persisted(sync.write, self._now_ms())
+        output = self.core.persisted(sync.write, self._now_ms())
         self._passed(SYNCED)
         self.carry_out(output)
 
-    def carry_out(self, output: Output) -> None:
-        """Send, write, deliver. Frames may leave before the write: those that depend on it come out of `Pump.persisted`.
+    def carry_out(self, output: Ready) -> None:
+        """Send, write, deliver. Frames may leave before the write: those that depend on it come out of `NodeCore.persisted`.
         After a refused frame its lane gets none of the others, as in a real node.
         """
         refused: set[tuple[NodeId, Lane]] = set()
         for receiver, lane, frame in output.frames:
             if (receiver, lane) not in refused and not self._send(receiver, lane, frame):
                 refused.add((receiver, lane))
-                self.pump.on_frame_lost(receiver, lane, self._now_ms())
+                self.core.on_frame_lost(receiver, lane, self._now_ms())
             self._passed(SENDING)
         self._passed(SENT)
         if output.write and output.batch:
@@ -158,7 +158,7 @@ class PumpDriver:
 
     def open_stream(self, deliver: Deliver) -> int:
         """Open a client's stream. Its replies and deltas go to `deliver`."""
-        stream = self.pump.streams.open()
+        stream = self.core.streams.open()
         self._streams[stream] = deliver
         return stream
 
@@ -167,11 +167,11 @@ class PumpDriver:
         if stream not in self._streams:
             return
         for watch, credit_bytes in grants:
-            self.pump.streams.grant(stream, watch, credit_bytes)
+            self.core.streams.grant(stream, watch, credit_bytes)
         if operations:
-            self.pump.submit(stream, operations, self._now_ms())
+            self.core.submit(stream, operations, self._now_ms())
 
     def close_stream(self, stream: int) -> None:
         """Close a client's stream, if it is open."""
         if self._streams.pop(stream, None) is not None:
-            self.pump.close_stream(stream)
+            self.core.close_stream(stream)

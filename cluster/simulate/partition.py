@@ -17,7 +17,7 @@ Pair = frozenset[DocumentId]
 
 
 class Partition:
-    """Which documents are apart. See `cluster.pump.clients.document_streams.Partition`.
+    """Which documents are apart. See `cluster.core.clients.document_streams.Partition`.
 
     offered: spaces that get their code as soon as a document wants something there. wanted: those where that is so now.
     """

@@ -21,10 +21,10 @@ from cluster.session.failures import error_of
 from cluster.session.operations import Kind
 from cluster.simulate.document_time import DocumentTimeLoop
 from cluster.workers.attempts import Question, attempt
-from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function, check
-from cluster.workers.in_memory import NodeDesk, run_to_end
+from cluster.workers.in_memory import NodeTaskBackend, run_to_end
 from cluster.workers.ledger import Ledger
+from cluster.workers.task_backend import Step
 
 if TYPE_CHECKING:
     from cluster.simulate.document import Simulation
@@ -53,7 +53,7 @@ class _Work:
         self.first = self.again = now
 
 
-class SimulatedWorkers(NodeDesk):
+class SimulatedWorkers(NodeTaskBackend):
     """The functions that answer one document: `Answering` for its simulation, and a `Desk` for them."""
 
     def __init__(self, simulation: Simulation, functions: Sequence[Function[..., Any]], seed: int) -> None:
@@ -112,11 +112,11 @@ class SimulatedWorkers(NodeDesk):
     # -- what an attempt needs ---------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
-        """See Desk."""
+        """See TaskBackend."""
         return self._simulation.now
 
     def draw(self) -> float:
-        """See Desk."""
+        """See TaskBackend."""
         return self._random.random()
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
@@ -125,18 +125,18 @@ class SimulatedWorkers(NodeDesk):
         return None if reply.failure is None else error_of(reply.failure)
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         if (work := self._tried.get(ask.id)) is not None:
             work.again = self.now() + after
 
     def later(self, after: timedelta, step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         self._steps.append((self.now() + after, step))
 
     def when_done(self, thread: Future[Any], step: Step) -> None:
-        """See Desk. The step runs when the test next acts after that."""
+        """See TaskBackend. The step runs when the test next acts after that."""
         self._threads[thread] = step
 
     def told(self, text: str) -> None:
-        """See Desk. Pytest shows it if the test fails."""
+        """See TaskBackend. Pytest shows it if the test fails."""
         print(text)

@@ -131,7 +131,7 @@ def shard_prefixes(shard: ShardId) -> list[tuple[Family, bytes]]:
 
 
 def aside(shard: ShardId) -> ShardId:
-    """The id under which a reserve is stored beside a new replica of its shard (`cluster.pump.replicas.aside`)."""
+    """The id under which a reserve is stored beside a new replica of its shard (`cluster.core.replicas.aside`)."""
     assert shard < _ASIDE - 1, "no shard has such an id"
     return ShardId(_ASIDE + shard)
 

@@ -14,7 +14,7 @@ Nothing here decides anything about the cluster. A lost connection is reported a
 | `tcp_local.py` | what all these connections share |
 | `tcp_packets.py` | what the kernel has counted of one of them |
 | `delayed_links.py` | for chaos tests of a staging cluster: lets connections be late for a while |
-| `proof.py` | in a secure cluster: whether the other side is the node that it says it is |
+| `authentication.py` | in a secure cluster: whether the other side is the node that it says it is |
 | `tcp_tls.py` | TLS on these connections |
 | `introduction.py` | request and response of a node that joins |
 | `gossip.py` | sockets and timer of the gossip core |

@@ -56,7 +56,7 @@ class Introduced(Struct, frozen=True, array_like=True):
     """
 
     cluster_id: str
-    decisions: bytes
+    metadata: bytes
     wall_ms: int
     release: str
     failure: Failure | None = None

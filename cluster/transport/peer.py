@@ -19,8 +19,8 @@ import enum
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 
 FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
 """The largest frame. A larger announced length ends the connection before anything is allocated for it."""

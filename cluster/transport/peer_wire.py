@@ -23,10 +23,10 @@ from typing import Final
 
 import msgspec
 
+from cluster.core.lanes import Lane
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, check_node
-from cluster.pump.lanes import Lane
 from cluster.transport.compression import decompress
 from cluster.transport.peer import Refusal
 

@@ -15,10 +15,10 @@ import random
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from cluster.core.lanes import Lane
 from cluster.errors import TooLarge
 from cluster.http2.listening import stop_listening
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 from cluster.transport.peer import FRAME_BYTES_MAX, LaneBounds, PeerCounters, PeerEvents
 from cluster.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
 from cluster.transport.tcp_local import LocalEnd
@@ -26,8 +26,8 @@ from cluster.transport.tcp_outbound import Link
 from cluster.transport.tcp_packets import Packets
 
 if TYPE_CHECKING:
+    from cluster.transport.authentication import PeerAuthenticator
     from cluster.transport.delayed_links import DelayedLinks
-    from cluster.transport.proof import PeerProof
 
 
 class TcpPeerTransport:
@@ -52,7 +52,7 @@ class TcpPeerTransport:
         source: random.Random,
         bounds: LaneBounds | None = None,
         on_introduction: OnIntroduction | None = None,
-        proof: PeerProof | None = None,
+        proof: PeerAuthenticator | None = None,
         process: str = "",
         inbound_max: int = INBOUND_CONNECTIONS_MAX,
         delayed_links: DelayedLinks | None = None,

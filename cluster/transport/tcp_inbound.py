@@ -14,9 +14,9 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, cast
 
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
 from cluster.logs import log_event
-from cluster.pump.lanes import Lane
 from cluster.transport.introduction import INTRODUCTION_TIMEOUT_MS, NOT_INVITED, Introduced, encode_introduced
 from cluster.transport.peer import FRAME_BYTES_MAX, Refusal
 from cluster.transport.peer_wire import (

@@ -10,14 +10,14 @@ import ssl
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Protocol
 
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 from cluster.transport.peer import LaneBounds, PeerCounters, PeerEvents
 from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello
 
 if TYPE_CHECKING:
+    from cluster.transport.authentication import PeerAuthenticator
     from cluster.transport.delayed_links import DelayedLinks
-    from cluster.transport.proof import PeerProof
 
 HANDSHAKE_TIMEOUT_MS: Final = 2000
 """From dialling, or from accepting, to a complete Hello."""
@@ -54,7 +54,7 @@ class LocalEnd:
     events: PeerEvents
     source: random.Random
     bounds: LaneBounds
-    proof: PeerProof | None = None
+    proof: PeerAuthenticator | None = None
     counters: PeerCounters = field(default_factory=PeerCounters)
     generations: dict[NodeId, int] = field(default_factory=dict)
     running: bool = False

@@ -15,9 +15,9 @@ import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
 from cluster.logs import log_event
-from cluster.pump.lanes import Lane
 from cluster.transport.compression import BYTES_MIN, compress
 from cluster.transport.delayed_links import DelayedTransport
 from cluster.transport.dialling import dial

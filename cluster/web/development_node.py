@@ -239,7 +239,7 @@ class DevelopmentNode:
 
     def open_asks(self, who: str) -> list[tuple[DocumentId, OpenAsk]]:
         """What all documents ask a principal."""
-        lives = [live for replica in self._node.pump.replicas.values() for live in replica.cache.living()]
+        lives = [live for replica in self._node.core.replicas.values() for live in replica.cache.living()]
         return [(live.id, ask) for live in lives for ask in live.open_asks(Principal.parse(who))]
 
     def _asks(self, who: Principal, document: DocumentId) -> list[OpenAsk]:

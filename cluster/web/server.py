@@ -65,7 +65,7 @@ from cluster.gateway.http_watch import Watches
 from cluster.gateway.identity import Caller, principals_of
 from cluster.gateway.limits import Limits
 from cluster.gateway.login_path import LoginPath
-from cluster.gateway.session import STOPPING, Surroundings
+from cluster.gateway.session import STOPPING, Dependencies
 from cluster.gateway.websocket_sessions import WebSocketSessions
 from cluster.ids import DocumentId
 from cluster.session.operations import Failure, Kind, Operation, Reply
@@ -212,8 +212,8 @@ class DevelopmentServer:
         identity = AnyPrincipal()
         edge = HttpEdge(DocumentRequests(self._node, self._notify), identity, watches, lambda space: True)
         files = ClientFiles(Guard(edge, site, RULES), site)
-        documents = LoginPath(files, site, identity, self._surroundings)
-        self._sessions = WebSocketSessions(backend, Limits(), identity, _unix_ms, self._surroundings, site)
+        documents = LoginPath(files, site, identity, self._dependencies)
+        self._sessions = WebSocketSessions(backend, Limits(), identity, _unix_ms, self._dependencies, site)
 
         async def either(scope: Scope, receive: Receive, send: Send) -> None:
             is_page = scope["type"] != "http" or scope["path"] in FILES or scope["path"].startswith(API)
@@ -232,9 +232,9 @@ class DevelopmentServer:
         if ticking.done() and not ticking.cancelled():
             ticking.result()
 
-    def _surroundings(self) -> Surroundings:
+    def _dependencies(self) -> Dependencies:
         """Each start is another cluster to pages, so that they forget what they have seen of its documents."""
-        return Surroundings(self._cluster_id)
+        return Dependencies(self._cluster_id)
 
     async def _tick(self, server: uvicorn.Server) -> None:
         """Advance the time of the node, and look for saved files."""

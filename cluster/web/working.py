@@ -27,11 +27,11 @@ from cluster.session.operations import Kind, Operation
 from cluster.web.development_node import DevelopmentNode
 from cluster.workers.attempts import Question, attempt
 from cluster.workers.calls import traceback_of
-from cluster.workers.desk import Step
 from cluster.workers.functions import Ask, Function
-from cluster.workers.in_memory import NodeDesk
+from cluster.workers.in_memory import NodeTaskBackend
 from cluster.workers.ledger import Ledger
 from cluster.workers.loading import forget, load, worker_files
+from cluster.workers.task_backend import Step
 
 CONCURRENCY: Final = 50
 
@@ -45,7 +45,7 @@ class _Work:
     count: int = 0
 
 
-class DevelopmentWorkers(NodeDesk):
+class DevelopmentWorkers(NodeTaskBackend):
     """told: gets what the functions do wrong. changed: called after each answer, to update the page."""
 
     def __init__(self, node: DevelopmentNode, told: Callable[[str], None], changed: Callable[[], None]) -> None:
@@ -115,11 +115,11 @@ class DevelopmentWorkers(NodeDesk):
     # -- what an attempt needs ---------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
-        """See Desk."""
+        """See TaskBackend."""
         return EPOCH + timedelta(milliseconds=self._node.simulated.now_ms)
 
     def draw(self) -> float:
-        """See Desk."""
+        """See TaskBackend."""
         return self._random.random()
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
@@ -130,16 +130,16 @@ class DevelopmentWorkers(NodeDesk):
         return None if reply.failure is None else error_of(reply.failure)
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         if (work := self._work.get(ask.id)) is not None:
             work.again = self.now() + after
 
     def later(self, after: timedelta, step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         self._after(partial(asyncio.sleep, after.total_seconds()), step)
 
     def when_done(self, thread: Future[Any], step: Step) -> None:
-        """See Desk."""
+        """See TaskBackend."""
         self._after(partial(asyncio.wrap_future, thread), step)
 
     def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:

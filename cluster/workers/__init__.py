@@ -7,7 +7,7 @@ calls.py       calls a function with a timeout, in a thread unless it is `async`
 delivery.py    delivers the result to the document, or hands it to `undo`
 undo_asks.py   hands an answer to `undo` that a document has accepted and then dropped
 ledger.py      what a process remembers about the asks that it is working on
-desk.py        the interface to the source of asks
+task_backend.py        the interface to the source of asks
 in_memory.py   answers documents of a node in this process
 loading.py     finds the functions of a project
 

@@ -16,9 +16,9 @@ from typing import Any, Final
 from cluster.documents.runtime import UNDO_PREFIX
 from cluster.workers.calls import Abandoned, Ended, call, traceback_of
 from cluster.workers.delivery import Job, deliver, give_up
-from cluster.workers.desk import Desk
 from cluster.workers.functions import Ask, Function
 from cluster.workers.functions import Final as End
+from cluster.workers.task_backend import TaskBackend
 from cluster.workers.undo_asks import undo_dropped
 
 SHARE: Final = 0.9
@@ -49,30 +49,30 @@ def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Funct
     return min(found, key=itemgetter(0, 1))[2:] if found else None
 
 
-async def attempt(functions: Sequence[Function[..., Any]], question: Question, desk: Desk) -> None:
+async def attempt(functions: Sequence[Function[..., Any]], question: Question, backend: TaskBackend) -> None:
     """Let the function that takes a question answer it, or see to what comes next."""
     ask = question.ask
     is_undo = ask.id.startswith(UNDO_PREFIX)
     found = chosen(functions, question.request["request"] if is_undo else question.request)
     if found is None:
         names = ", ".join(f"{function.name} takes {function.takes.name}" for function in functions)
-        desk.told(f"no function takes what {ask.document} asks: {str(question.request)[:200]}\n{names}")
-        desk.give_back(ask, UNKNOWN_AGAIN)
+        backend.told(f"no function takes what {ask.document} asks: {str(question.request)[:200]}\n{names}")
+        backend.give_back(ask, UNKNOWN_AGAIN)
         return
-    entry = desk.ledger.acquire(ask)
+    entry = backend.ledger.acquire(ask)
     try:
         if entry.closed:
-            desk.finish(ask)
+            backend.finish(ask)
         elif is_undo:
-            await undo_dropped(Job(*found, ask, entry, desk), question.request["value"])
+            await undo_dropped(Job(*found, ask, entry, backend), question.request["value"])
         elif not entry.deliveries:  # otherwise the ask was handed out again, and the delivery in progress releases it
-            await _attempt(Job(*found, ask, entry, desk), question.age)
+            await _attempt(Job(*found, ask, entry, backend), question.age)
     finally:
-        desk.ledger.release(ask)
+        backend.ledger.release(ask)
 
 
 async def _attempt(job: Job, age: timedelta) -> None:
-    began = job.desk.now()
+    began = job.backend.now()
     try:
         value = await _run(job, min(job.function.timeout, (job.ask.deadline - began) * SHARE))
     except End as end:
@@ -86,7 +86,7 @@ async def _attempt(job: Job, age: timedelta) -> None:
 async def _run(job: Job, limit: timedelta) -> Any:
     """Call the function. Raises what `call` raises."""
     function = job.function
-    if job.desk.ledger.abandoned[function.name] >= ABANDONED_MAX:
+    if job.backend.ledger.abandoned[function.name] >= ABANDONED_MAX:
         raise RuntimeError(f"{ABANDONED_MAX} earlier calls still hang: give the function's requests a timeout")
     try:
         return await call(function.function, function.arguments(job.request, job.ask), limit)
@@ -97,7 +97,7 @@ async def _run(job: Job, limit: timedelta) -> Any:
 
 def _await_late(job: Job, thread: Future[Ended]) -> None:
     """Deliver the value of an abandoned thread, if it ever returns one."""
-    abandoned, name, since = job.desk.ledger.abandoned, job.function.name, job.desk.now()
+    abandoned, name, since = job.backend.ledger.abandoned, job.function.name, job.backend.now()
 
     async def ended() -> None:
         abandoned[name] -= 1
@@ -106,21 +106,21 @@ def _await_late(job: Job, thread: Future[Ended]) -> None:
             await deliver(job, value, since)
 
     abandoned[name] += 1
-    job.desk.when_done(thread, job.deferred(ended))
+    job.backend.when_done(thread, job.deferred(ended))
 
 
 async def _failed(job: Job, error: Exception, began: datetime, age: timedelta) -> None:
     """Report a failed attempt, and schedule the next one or end the ask. age: of the ask when the attempt began."""
-    function, ask, desk = job.function, job.ask, job.desk
-    now = desk.now()
-    pause = function.pause(ask.attempt, age + (now - began), desk.draw())
+    function, ask, backend = job.function, job.ask, job.backend
+    now = backend.now()
+    pause = function.pause(ask.attempt, age + (now - began), backend.draw())
     if pause is not None and pause >= ask.deadline - now:
         pause = None
     again = "no more attempts" if pause is None else f"again in {pause.total_seconds():.1f} s"
     if (late_s := (began - ask.deadline).total_seconds()) >= 1:
         again += f": by the clock here the question had ended {late_s:.0f} s before. Is the clock of this machine ahead?"
-    desk.told(f"{function.name} failed for {ask.document}, attempt {ask.attempt}, {again}\n{traceback_of(error)}")
+    backend.told(f"{function.name} failed for {ask.document}, attempt {ask.attempt}, {again}\n{traceback_of(error)}")
     if pause is None:
         await give_up(job, f"no answer after {ask.attempt} attempts", undoes=True)
     else:
-        desk.give_back(ask, pause)
+        backend.give_back(ask, pause)

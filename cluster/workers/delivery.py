@@ -37,10 +37,10 @@ from cluster.errors import (
     UnknownSpace,
 )
 from cluster.workers.calls import call, traceback_of
-from cluster.workers.desk import Desk, Step
 from cluster.workers.functions import REASON_CHARACTERS_MAX, Ask, Backoff, Function, encoded
 from cluster.workers.functions import Final as End
 from cluster.workers.ledger import Entry
+from cluster.workers.task_backend import Step, TaskBackend
 
 CLOSED: Final = (AskClosed, DocumentDeleted, UnknownDocument, UnknownSpace)
 """The errors that say that an ask is not open. Asks end with their document."""
@@ -83,7 +83,7 @@ class Job:
     request: Any
     ask: Ask
     entry: Entry
-    desk: Desk
+    backend: TaskBackend
 
     def deferred(self, step: Step) -> Step:
         """Wrap a step that runs later, so that the ledger keeps the entry until then."""
@@ -92,9 +92,9 @@ class Job:
             try:
                 await step()
             finally:
-                self.desk.ledger.release(self.ask)
+                self.backend.ledger.release(self.ask)
 
-        self.desk.ledger.acquire(self.ask)
+        self.backend.ledger.acquire(self.ask)
         return run
 
 
@@ -126,20 +126,20 @@ async def give_up(job: Job, reason: str, *, undoes: bool) -> None:
 
 async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, undoes: bool = True) -> None:
     """Repeat `send` until it decides or the deadline passes. send: returns why to undo the value; empty if not."""
-    ask, desk = job.ask, job.desk
+    ask, backend = job.ask, job.backend
 
     async def step(number: int) -> None:
         try:
             why = await send()
-            desk.finish(ask)
+            backend.finish(ask)
         except Exception as error:  # an unexpected error must not lose the value either
             why = str(error) if isinstance(error, _Postponed) else repr(error)
-            desk.give_back(ask, HOLD)  # a lease would take the place of an ask of another document
-            if (left := ask.deadline - desk.now()) > timedelta():
+            backend.give_back(ask, HOLD)  # a lease would take the place of an ask of another document
+            if (left := ask.deadline - backend.now()) > timedelta():
                 if number == 1:
-                    desk.told(f"{job.function.name} holds its result for question {ask.id} of {ask.document}: {why}")
-                pause = timedelta(seconds=REDELIVERY.pause_s(number, desk.draw()))
-                desk.later(min(pause, left), job.deferred(partial(step, number + 1)))
+                    backend.told(f"{job.function.name} holds its result for question {ask.id} of {ask.document}: {why}")
+                pause = timedelta(seconds=REDELIVERY.pause_s(number, backend.draw()))
+                backend.later(min(pause, left), job.deferred(partial(step, number + 1)))
                 return
         job.entry.deliveries -= 1
         if why and undoes:
@@ -151,8 +151,8 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
 
 async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
     """Send an answer. Returns why it does not count; empty if it does, or may. Raises _Postponed."""
-    ask, entry, desk = job.ask, job.entry, job.desk
-    error = AskClosed() if entry.closed else await desk.answer(job.function.principal, ask, answer, since or desk.now())
+    ask, entry, backend = job.ask, job.entry, job.backend
+    error = AskClosed() if entry.closed else await backend.answer(job.function.principal, ask, answer, since or backend.now())
     verdict = verdict_of(error)
     if error is None or verdict is Verdict.CONSUMED:
         entry.closed, entry.consumed = True, answer
@@ -171,7 +171,7 @@ async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
             return await _reject(job, error.message)
         case Verdict.FORGOTTEN:  # undoing it might take back what the document counts on
             shown = answer[:200].decode(errors="replace")
-            desk.told(f"it is unknown whether {ask.document} took {shown} for question {ask.id}, so nothing is undone")
+            backend.told(f"it is unknown whether {ask.document} took {shown} for question {ask.id}, so nothing is undone")
             return ""
     raise _Postponed(error.message)
 
@@ -180,14 +180,14 @@ async def _reject(job: Job, cause: str) -> str:
     """End an ask whose answer cannot be delivered. Returns the reason. Raises _Postponed."""
     reason = f"the answer could not be delivered: {cause}"
     await _refuse(job, reason)
-    job.desk.told(f"{job.function.name} succeeded for {job.ask.document}, but {reason}")
+    job.backend.told(f"{job.function.name} succeeded for {job.ask.document}, but {reason}")
     return reason
 
 
 async def _refuse(job: Job, reason: str) -> bool:
     """End an ask without an answer. Returns False if it was closed before, or may have been. Raises _Postponed."""
     text = reason[:REASON_CHARACTERS_MAX].encode(errors="replace").decode()
-    error = await job.desk.refuse(job.function.principal, job.ask, text)
+    error = await job.backend.refuse(job.function.principal, job.ask, text)
     verdict = verdict_of(error)
     # A handler can refuse an answer, but not the end of an ask.
     if error is None or verdict in (Verdict.CONSUMED, Verdict.FAILED) or isinstance(error, HandlerRefused):
@@ -201,22 +201,22 @@ async def _refuse(job: Job, reason: str) -> bool:
 async def _undo(job: Job, value: Any, why: str, number: int) -> None:
     """Call `undo` until it succeeds. number: of the call."""
     if (pause := await try_undo(job, value, why, number)) is not None:
-        job.desk.later(pause, job.deferred(partial(_undo, job, value, why, number + 1)))
+        job.backend.later(pause, job.deferred(partial(_undo, job, value, why, number + 1)))
 
 
 async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | None:
     """Call `undo` once. Returns the pause before the next call; None if there is none. number: of the call."""
-    function, document, desk = job.function, job.ask.document, job.desk
+    function, document, backend = job.function, job.ask.document, job.backend
     if function.undoes is None:
-        desk.told(f"{function.name}: the answer to {document} did not count, and nothing undoes it: {why}")
+        backend.told(f"{function.name}: the answer to {document} did not count, and nothing undoes it: {why}")
         return None
     try:
         await call(function.undoes, (value, job.request, job.ask), function.timeout)
     except End as end:
-        desk.told(f"{function.name}: what it did for {document} is not undone: {end}")
+        backend.told(f"{function.name}: what it did for {document} is not undone: {end}")
     except Exception as error:
-        pause = timedelta(seconds=function.retry.pause_s(number, desk.draw()))
+        pause = timedelta(seconds=function.retry.pause_s(number, backend.draw()))
         again = f"attempt {number}, again in {pause.total_seconds():.1f} s"
-        desk.told(f"{function.name}: what it did for {document} is not undone yet, {again}\n{traceback_of(error)}")
+        backend.told(f"{function.name}: what it did for {document} is not undone yet, {again}\n{traceback_of(error)}")
         return pause
     return None

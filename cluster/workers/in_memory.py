@@ -15,7 +15,7 @@ from cluster.errors import ClusterError
 from cluster.workers.functions import Ask
 
 
-class AnsweringDesk(Protocol):
+class AnsweringBackend(Protocol):
     """The part of a `Desk` that answers."""
 
     async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
@@ -23,19 +23,19 @@ class AnsweringDesk(Protocol):
         ...
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
-        """See Desk."""
+        """See TaskBackend."""
         return await self.submitted(who, ask, b'{"ask":%b,"value":%b}' % (msgspec.json.encode(ask.id), answer))
 
     async def refuse(self, who: str, ask: Ask, reason: str) -> ClusterError | None:
-        """See Desk."""
+        """See TaskBackend."""
         return await self.submitted(who, ask, msgspec.json.encode({"ask": ask.id, "refused": reason}))
 
     def finish(self, ask: Ask) -> None:
-        """See Desk. There are no leases in memory."""
+        """See TaskBackend. There are no leases in memory."""
         return
 
 
-class NodeDesk(AnsweringDesk, Protocol):
+class NodeTaskBackend(AnsweringBackend, Protocol):
     """The same, with a node that has the outcome at once."""
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:

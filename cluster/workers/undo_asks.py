@@ -22,16 +22,19 @@ from cluster.workers.requests import RequestType
 
 async def undo_dropped(job: Job, value: Any) -> None:
     """Make one attempt to undo a dropped answer, and close the undo ask if no other is needed. value: as JSON."""
-    ask, desk = job.ask, job.desk
+    ask, backend = job.ask, job.backend
     original = replace(job, ask=replace(ask, id=ask.id.removeprefix(UNDO_PREFIX)))
     pause = await try_undo(original, _typed(job.function, value), "a flow has dropped it", ask.attempt)
     if pause is not None:
-        desk.give_back(ask, pause)
-    elif verdict_of(await desk.answer(job.function.principal, ask, b"null", desk.now())) in (Verdict.CONSUMED, Verdict.CLOSED):
+        backend.give_back(ask, pause)
+    elif verdict_of(await backend.answer(job.function.principal, ask, b"null", backend.now())) in (
+        Verdict.CONSUMED,
+        Verdict.CLOSED,
+    ):
         job.entry.closed = True
-        desk.finish(ask)
+        backend.finish(ask)
     else:
-        desk.give_back(ask, HOLD)
+        backend.give_back(ask, HOLD)
 
 
 def _typed(function: Function[..., Any], value: Any) -> Any:

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 import yaml
 
-from cluster.node.figures import COUNTERS, GAUGES
-from cluster.node.labelled_figures import LABELLED
+from cluster.node.labelled_metrics import LABELLED
 from cluster.node.metrics import HISTOGRAMS
+from cluster.node.node_metrics import COUNTERS, GAUGES
 
 HERE: Final = Path(__file__).resolve().parent
 METRICS: Final = {

@@ -24,7 +24,7 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.restore import Restore
 from cluster.security.archive_keys import ArchiveKeys
 from tests.cli.scripted import ScriptedNode, typed
-from tests.pump.archiving.store import Store, add, started
+from tests.core.archiving.store import Store, add, started
 from tests.restore.test_consistency import Bank
 
 CLUSTER = "0123456789abcdef" * 2
@@ -149,7 +149,7 @@ def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) 
     sender = bank.leader(bank.a)
     if sender is bank.leader(bank.b):
         sender = bank.world.others(sender)[0]
-        bank.leader(bank.a).pump.changes.transfer(bank.shard_of(bank.a), sender.name, bank.world.now_ms)
+        bank.leader(bank.a).core.changes.transfer(bank.shard_of(bank.a), sender.name, bank.world.now_ms)
         bank.store.run(1_000)
     bank.store.refuses = lambda name: f"/{sender.name}-" in name
     bank.pay(bank.a, bank.b)

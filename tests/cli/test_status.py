@@ -62,8 +62,8 @@ async def test_unknown_values_are_null_and_never_zero(tmp_path: Path) -> None:
         data = (await typed(nodes, tmp_path, "--json")).json
         known, unknown = data["nodes"]
         assert (known["clock_ahead_ms"], known["disk_free_bytes"]) == (0, 9 * GB)
-        figures = ("clock_ahead_ms", "disk_free_bytes", "disk_free_bytes_min", "memory_bytes", "memory_free_bytes")
-        assert {unknown[name] for name in figures} == {None}
+        node_metrics = ("clock_ahead_ms", "disk_free_bytes", "disk_free_bytes_min", "memory_bytes", "memory_free_bytes")
+        assert {unknown[name] for name in node_metrics} == {None}
         assert " ? " in (await typed(nodes, tmp_path)).out
 
 

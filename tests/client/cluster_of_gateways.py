@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from cluster.gateway import Gateway
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from tests.gateway.echo_backend import EchoBackend
 
 HOST = "127.0.0.1"
@@ -25,7 +25,7 @@ class Gateways:
         self.addresses: list[str] = []
 
     async def start(self) -> str:
-        gateway = Gateway(self.backend, surroundings=lambda: Surroundings(self.cluster_id, self.told))
+        gateway = Gateway(self.backend, dependencies=lambda: Dependencies(self.cluster_id, self.told))
         port = await gateway.start()
         self.running.append(gateway)
         self.addresses.append(f"{HOST}:{port}")

@@ -18,7 +18,7 @@ from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Claims, Credentials, claims_of
 from cluster.errors import ConfigurationInvalid, Unauthenticated, Unavailable
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.security.secrets import Secrets
 from cluster.security.tokens import TokenSigner
 from tests.client.cluster_of_gateways import Relay, gateways
@@ -163,9 +163,9 @@ async def test_open_streams_get_newer_tokens_in_time(monkeypatch: pytest.MonkeyP
     """That of a worker too, and also after the source has failed once. The gateway says when the next one is needed."""
     monkeypatch.setattr(renewal, "RENEWED_AT", 0.0)
     monkeypatch.setattr(renewal, "PAUSE_S", 0.001)
-    renewed: Counter[StreamProof] = Counter()
-    renew = StreamProof.renew
-    monkeypatch.setattr(StreamProof, "renew", lambda proof, token: renewed.update([proof]) or renew(proof, token))
+    renewed: Counter[StreamToken] = Counter()
+    renew = StreamToken.renew
+    monkeypatch.setattr(StreamToken, "renew", lambda proof, token: renewed.update([proof]) or renew(proof, token))
     async with secure_gateway() as gateway, Relay(gateway.address) as relay:
         made = []
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.client.asks import Ask as LeasedAsk
-from cluster.client.working import Working, _Desk
+from cluster.client.working import Working, _TaskBackend
 from cluster.errors import Applied, AskClosed, ClusterError, DocumentDeleted, HandlerRefused, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
 from cluster.v1 import documents_pb2 as wire
@@ -35,7 +35,7 @@ async def outcome(client: Any, clock_ms: Any = lambda: 0, *, fails: bool = False
     async def refund(receipt: str | None, cents: int, ask: Ask) -> None:
         undone.append(receipt)
 
-    await attempt([charge], Question(ASK, 5), _Desk(Working(1, told.append, clock_ms), client, "shop", []))
+    await attempt([charge], Question(ASK, 5), _TaskBackend(Working(1, told.append, clock_ms), client, "shop", []))
     return undone, any(text.startswith("it is unknown whether") for text in told)
 
 
@@ -120,9 +120,9 @@ class Deleted:
         raise DocumentDeleted("shop/main was deleted")
 
     async def worked_on_by(self, function: Function[..., Any]) -> None:
-        desk = _Desk(Working(1, print, lambda: 0), self, "shop", [function])
-        desk._leased[self.ask.id] = self.ask
-        await desk._work(self.ask, desk.now() + timedelta(seconds=1))
+        backend = _TaskBackend(Working(1, print, lambda: 0), self, "shop", [function])
+        backend._leased[self.ask.id] = self.ask
+        await backend._work(self.ask, backend.now() + timedelta(seconds=1))
 
 
 async def test_an_answer_to_a_deleted_document_is_undone() -> None:

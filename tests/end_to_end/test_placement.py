@@ -34,7 +34,7 @@ async def settled(live: LiveCluster) -> bool:
 
 
 async def test_replicas_of_a_dead_node_are_rebuilt_while_clients_write(tmp_path: Path) -> None:
-    """`tests/pump/placement` checks, in simulated time, that the rebuild does not start early."""
+    """`tests/core/placement` checks, in simulated time, that the rebuild does not start early."""
     async with LiveCluster(tmp_path / "cluster", 5, shards=4, settings=SETTINGS) as live:
         await live.deploy("ledger", LEDGER)
         async with Load(live, [f"rebuilt-{number}" for number in range(3)]) as load:

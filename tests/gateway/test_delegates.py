@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.access import Access, Authority, Grant, Issuer, Role
 from cluster.errors import ClusterError, PermissionDenied, Unauthenticated
 from cluster.gateway.identity import Caller
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from tests.gateway.secure import SIGNER, identity, token_of
 
 PEER = "ipv4:10.0.0.8:4711"
@@ -104,7 +104,7 @@ def test_a_delegate_gets_no_tokens_of_its_users() -> None:
 
 async def test_a_stream_lives_as_long_as_the_role_and_is_renewed_for_the_same_user() -> None:
     node, ended = Node(), list[ClusterError]()
-    stream = StreamProof(node.identity, PEER, shown("shop@acme", "ann@acme"), ended.append)
+    stream = StreamToken(node.identity, PEER, shown("shop@acme", "ann@acme"), ended.append)
     try:
         stream.renew(token_of("shop@acme"))
         assert stream.caller.principal == "ann@acme"

@@ -13,7 +13,7 @@ from grpc import aio
 
 from cluster.errors import Unavailable
 from cluster.gateway.server import Gateway
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
 from tests.gateway.serving import SESSION, serving
@@ -52,7 +52,7 @@ async def browser():  # type: ignore[no-untyped-def]
     backend = MemoryBackend()
     backend.deploy("pages", SOURCE)
     backend.create("pages", "a", "alice@acme")
-    gateway = Gateway(backend, clock_ms=lambda: NOW_MS, surroundings=lambda: Surroundings(nodes=["10.0.0.2:7400"]))
+    gateway = Gateway(backend, clock_ms=lambda: NOW_MS, dependencies=lambda: Dependencies(nodes=["10.0.0.2:7400"]))
     port = await gateway.start()
     yield Browser(port, backend)
     await gateway.stop()

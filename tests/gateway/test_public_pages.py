@@ -16,7 +16,7 @@ from cluster.documents.http.requests import Request, payload_of
 from cluster.documents.runtime import PAGE_CHANNEL
 from cluster.documents.state.blob import Blob, as_sent
 from cluster.errors import InvalidBundle
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.gateway.token_identity import NOBODY
 from cluster.session.operations import Kind, Operation
 from cluster.simulate.node import SimulatedNode
@@ -54,8 +54,8 @@ async def stranger() -> AsyncIterator[SecureBrowser]:
     backend = MemoryBackend()
     backend.deploy("album", album())
     backend.create("album", "ours", "alice@staff", json.dumps({"cover": as_sent(PICTURE)}).encode())
-    around = Surroundings(has_page=lambda space: space == "album")
-    async with serving_securely(backend, surroundings=lambda: around) as caller:
+    around = Dependencies(has_page=lambda space: space == "album")
+    async with serving_securely(backend, dependencies=lambda: around) as caller:
         browser = SecureBrowser(caller.port)
         browser.who = ""
         yield browser
@@ -102,7 +102,7 @@ async def test_a_large_file_for_everybody_is_sent_whatever_token_comes_with_the_
     backend.deploy("album", Bundle("album", tuple(sorted((dict(album().files) | {"album/static/page.js": script}).items()))))
     claims = jwt.decode(token_of("alice@staff"), options={"verify_signature": False})
     forged = jwt.encode(claims | {"iat": 10**400}, "", "none")
-    async with serving_securely(backend, surroundings=lambda: Surroundings(has_page=lambda space: True)) as caller:
+    async with serving_securely(backend, dependencies=lambda: Dependencies(has_page=lambda space: True)) as caller:
         reader, writer = await asyncio.open_connection("127.0.0.1", caller.port, ssl=TRUSTING)
         with contextlib.closing(writer):
             asked = f"GET /album/ours/static/page.js HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {forged}\r\n\r\n"

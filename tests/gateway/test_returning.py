@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.access import Authority, Issuer
 from cluster.gateway import Limits, websocket_sessions
 from cluster.gateway.identity import Caller as Proven
-from cluster.gateway.session import Session, Surroundings
+from cluster.gateway.session import Dependencies, Session
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.session.operations import Kind
 from cluster.v1 import documents_pb2 as wire
@@ -221,7 +221,7 @@ async def test_after_each_loss_a_page_has_all_the_time_to_open_its_watches_again
 
     def connect(*operations: wire.Operation) -> set[int]:
         first = wire.SessionRequest(open=wire.Open(session=SESSION), operations=operations)
-        session.open(first, Surroundings(), lambda: None, lambda error: None)
+        session.open(first, Dependencies(), lambda: None, lambda error: None)
         session.take(first)
         return session.left
 

@@ -20,7 +20,7 @@ from cluster.gateway import Gateway, audit
 from cluster.gateway.calls import while_proven
 from cluster.gateway.entrance import Entrance
 from cluster.gateway.session_grpc import GrpcSession
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.http2.limits import Http2Limits
 from cluster.security.tls import gateway_context
 from cluster.security.tokens import LEEWAY_S, TokenSigner
@@ -234,7 +234,7 @@ async def test_newer_tokens_that_came_together_have_one_answer() -> None:
     """Otherwise the answers would pile up for a client that does not read them."""
     newer = wire.SessionRequest(token=token_of("alice@staff", 3_600))
     call: Any = Deaf("alice@staff", wire.SessionRequest(open=wire.Open(session=SESSION)), *[newer] * 100)
-    proof = StreamProof(identity(), call.peer(), call.metadata, lambda why: None)
+    proof = StreamToken(identity(), call.peer(), call.metadata, lambda why: None)
     session = GrpcSession(Entrance(EchoBackend(), identity(), clock_ms=lambda: NOW_MS), proof.caller, call, proof)
     running = asyncio.create_task(session.run())
     await eventually(lambda: len(call.written) > 1)

@@ -12,7 +12,7 @@ import pytest
 from cluster.errors import ClusterError, ConfigurationInvalid, Overloaded
 from cluster.gateway import Limits, identity, session_grpc
 from cluster.gateway.entrance import Entrance
-from cluster.gateway.session import Session, Surroundings
+from cluster.gateway.session import Dependencies, Session
 from cluster.session.identity import new_identity
 from cluster.session.operations import Delta, Kind, Operation
 from cluster.v1 import documents_pb2 as wire
@@ -598,7 +598,7 @@ class Reader:
             self.backend, Limits(outgoing_bytes_max=8_000_000), identity.Caller("alice@acme"), lambda: self.now_ms
         )
         first = wire.SessionRequest(open=wire.Open(session=SESSION))
-        self.session.open(first, Surroundings(), lambda: None, self.refused.append)
+        self.session.open(first, Dependencies(), lambda: None, self.refused.append)
         (self.stream,) = self.backend.streams
 
     def deliver(self, documents: int) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.echo_backend import EchoStream
 from tests.gateway.http_serving import MemoryBackend, MemoryStream
@@ -56,8 +56,8 @@ async def test_callers_without_an_account_do_not_decide_what_is_traced(monkeypat
     backend, known = MemoryBackend(), opened_to("album")
     backend.deploy("album", album())
     checking = identity(lambda: known)
-    around = Surroundings(has_page=lambda space: True)
-    async with serving_securely(backend, identity=checking, access=lambda: known, surroundings=lambda: around) as caller:
+    around = Dependencies(has_page=lambda space: True)
+    async with serving_securely(backend, identity=checking, access=lambda: known, dependencies=lambda: around) as caller:
         browser = SecureBrowser(caller.port)
         browser.who = ""
         assert (await browser.get("/album/none/", traceparent=PARENT)).status == 200

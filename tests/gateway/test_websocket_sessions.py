@@ -17,7 +17,7 @@ from cluster.client.credentials import Credentials
 from cluster.errors import InvalidRequest, LeaderOutOfReach, Unauthenticated
 from cluster.gateway import Limits, websocket_sessions
 from cluster.gateway.http_server import HttpGateway
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.websocket_protocol import Incoming
 from cluster.session.identity import new_identity
@@ -173,8 +173,8 @@ async def test_who_may_not_come_in_is_told_why(caller: Caller) -> None:
 
 
 async def test_pages_of_other_nodes_and_of_listed_sites_may_connect() -> None:
-    known = Surroundings("c1", (), ("127.0.0.1:7499",))
-    async with serving(surroundings=lambda: known, origins=["https://app.example"]) as caller:
+    known = Dependencies("c1", (), ("127.0.0.1:7499",))
+    async with serving(dependencies=lambda: known, origins=["https://app.example"]) as caller:
         browser = Browser(caller.port, MemoryBackend())
         for origin in ("http://localhost:7499", "https://app.example"):
             async with session(caller.port, origin=origin):
@@ -190,7 +190,7 @@ async def test_pages_of_other_nodes_and_of_listed_sites_may_connect() -> None:
 
 async def test_owners_let_the_pages_of_other_sites_use_their_space_alone() -> None:
     sites = {"https://shop.example": frozenset({"shop"})}
-    async with serving(surroundings=lambda: Surroundings("c1", sites=sites), limits=Limits(ping_ms=200)) as caller:
+    async with serving(dependencies=lambda: Dependencies("c1", sites=sites), limits=Limits(ping_ms=200)) as caller:
         elsewhere = {"origin": "https://shop.example", "sec-fetch-site": "cross-site"}
         assert (await Browser(caller.port, MemoryBackend()).get("/-/moot.js", elsewhere)).status == 200
         async with session(caller.port, origin="https://shop.example") as page:
@@ -202,8 +202,8 @@ async def test_owners_let_the_pages_of_other_sites_use_their_space_alone() -> No
 
 
 async def test_the_port_for_http_alone_lets_in_the_same_sites() -> None:
-    known = Surroundings("c1", sites={"https://shop.example": frozenset({"shop"})})
-    gateway = HttpGateway(MemoryBackend(), surroundings=lambda: known, origins=["https://app.example"], clock_ms=lambda: NOW_MS)
+    known = Dependencies("c1", sites={"https://shop.example": frozenset({"shop"})})
+    gateway = HttpGateway(MemoryBackend(), dependencies=lambda: known, origins=["https://app.example"], clock_ms=lambda: NOW_MS)
     browser = Browser(await gateway.start(), MemoryBackend())
     try:
         for origin in ("https://app.example", "https://shop.example"):
@@ -318,8 +318,8 @@ async def test_stopping_sends_pages_elsewhere() -> None:
 
 
 async def test_whoever_has_not_opened_a_session_is_told_of_no_other_node() -> None:
-    known = Surroundings("c1", gateways=("10.0.0.2:7400",))
-    async with serving(surroundings=lambda: known) as caller, socket(caller.port) as stranger, session(caller.port) as page:
+    known = Dependencies("c1", gateways=("10.0.0.2:7400",))
+    async with serving(dependencies=lambda: known) as caller, socket(caller.port) as stranger, session(caller.port) as page:
         assert len(caller.gateway.clients) == 1, "nobody else is asked to go to another node"
         stopping = asyncio.create_task(caller.gateway.stop(grace_ms=2_000))
         assert (await page.message())["goaway"]["gateways"] == ["10.0.0.2:7400"]
@@ -336,8 +336,8 @@ async def test_whoever_has_not_opened_a_session_is_told_of_no_other_node() -> No
 )
 async def test_the_port_for_http_names_only_nodes_that_would_take_the_client(secure: bool, origin: str, told: bool) -> None:
     backend, others = MemoryBackend(), ["10.0.0.2:7400"]
-    known = Surroundings("c1", gateways=others)
-    gateway = HttpGateway(backend, identity=identity() if secure else None, surroundings=lambda: known, clock_ms=lambda: NOW_MS)
+    known = Dependencies("c1", gateways=others)
+    gateway = HttpGateway(backend, identity=identity() if secure else None, dependencies=lambda: known, clock_ms=lambda: NOW_MS)
     port = await gateway.start()
     first = {**HELLO, "metadata": dict(bearer("alice@staff"))} if secure else HELLO
     try:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.access import Access, Authority, Issuer, Login
 from cluster.gateway.login_path import page_of
 from cluster.gateway.logins import allowed, providers
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from tests.gateway.http_serving import MemoryBackend, browsing
 from tests.gateway.live_serving import HELLO, socket
 from tests.gateway.secure import ACCESS, TRUSTING, identity, serving_securely
@@ -84,8 +84,8 @@ async def test_a_plain_cluster_reads_a_name_without_an_authority_as_moot_dev_doe
 
 
 async def test_pages_are_told_where_people_log_in() -> None:
-    around = Surroundings(logins=providers(KNOWN, [LOGIN, Login("staff", "none"), Login("gone", "none")]))
-    async with secure(KNOWN, surroundings=lambda: around, origins=["https://app.example"]) as caller:
+    around = Dependencies(logins=providers(KNOWN, [LOGIN, Login("staff", "none"), Login("gone", "none")]))
+    async with secure(KNOWN, dependencies=lambda: around, origins=["https://app.example"]) as caller:
         browser = SecureBrowser(caller.port)
         browser.who = ""
         shown = await browser.get("/-/login")

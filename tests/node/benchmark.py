@@ -20,7 +20,7 @@ from cluster.node.call_times import CallTimes, OpenCalls
 from cluster.node.span_export import SpanExport
 from cluster.node.tracing import TracedCalls, Tracing
 from cluster.session.operations import Kind
-from tests.pump.world import Client, World
+from tests.core.world import Client, World
 
 DOCUMENTS = 64
 BATCH = 512

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from cluster.archive.objects import Download
+from cluster.core.archiving.downloads import Downloads
 from cluster.errors import ArchiveDamaged, Unavailable
 from cluster.node import archive_reads
 from cluster.node.archive_reads import THREADS, ArchiveReads
-from cluster.pump.archiving.downloads import Downloads
 
 
 async def test_an_object_that_hangs_holds_up_no_other_and_errors_are_passed_on() -> None:

@@ -13,11 +13,11 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.archive.objects import Upload
+from cluster.core.archiving.uploads import Uploads
 from cluster.errors import Unavailable
 from cluster.node import archiving
 from cluster.node.archiving import Archiving
 from cluster.node.object_store import Created
-from cluster.pump.archiving.uploads import Uploads
 from cluster.security.archive_keys import KeyMissing
 
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cluster.access import SigningKey
 from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated, Unavailable
 from cluster.gateway.identity import Caller
-from cluster.gateway.stream_proof import StreamProof
+from cluster.gateway.stream_token import StreamToken
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.node import issuer_keys
 from cluster.node.admin import access
@@ -115,7 +115,7 @@ async def test_a_stream_goes_on_while_the_key_of_its_newer_token_is_fetched() ->
         issuer.pages = dict(provider.pages)
         await add(node, provider, ca=issuer.ca)
         gateway, now_s = Gateway(node), int(time.time())
-        proof = StreamProof(gateway.identity, PEER, [("authorization", f"Bearer {provider.token(now_s - 60)}")], pytest.fail)
+        proof = StreamToken(gateway.identity, PEER, [("authorization", f"Bearer {provider.token(now_s - 60)}")], pytest.fail)
         until_ms = proof.expires_ms(0)
         (certs,) = (path for path, page in provider.pages.items() if "keys" in page)
         issuer.pages[certs] = {"keys": [jwk(rsa_key("next"), "k2", "RS256")]}

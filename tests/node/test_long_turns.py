@@ -9,7 +9,7 @@ import pytest
 
 from cluster.node.long_turns import LongTurns, doing
 from cluster.session.operations import Kind
-from tests.pump.world import World
+from tests.core.world import World
 
 
 def look_from_another_thread(turns: LongTurns, now_ms: float) -> None:

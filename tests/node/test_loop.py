@@ -12,6 +12,8 @@ import pytest
 
 from cluster.cli.ports import choose_ports
 from cluster.config import NodeConfig
+from cluster.core.lanes import Lane
+from cluster.core.outbox import Ready
 from cluster.errors import Overloaded, StorageError
 from cluster.ids import NodeId
 from cluster.node.backend import NodeStream
@@ -20,36 +22,34 @@ from cluster.node.loop import NodeLoop
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.membership import Membership
 from cluster.node.node import Node
-from cluster.pump.lanes import Lane
-from cluster.pump.outbox import Output
 from cluster.session.operations import Consistency, Kind, Reply
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.rocks import RocksEngine
 from cluster.transport.peer import FRAME_BYTES_MAX
 from cluster.transport.tcp import TcpPeerTransport
-from tests.pump.world import tallies
+from tests.core.world import tallies
 
 ROOMY = DiskSpace(NodeId("n1"), lambda _: 0, 0)
 
 
-def quiet_pump(**more: object) -> MagicMock:
+def quiet_core(**more: object) -> MagicMock:
     """A pump that has nothing to do."""
-    pump = MagicMock(busy=False, needs_sync=False, control=[], leader_changes=[], fenced="", deadline_ms=math.inf, **more)
-    pump.liveness.round = pump.directory.decisions.version = 0
-    pump.divergences.reports.news = []
-    pump.has_unwritten = False
-    return pump
+    core = MagicMock(busy=False, needs_sync=False, control=[], leader_changes=[], fenced="", deadline_ms=math.inf, **more)
+    core.liveness.round = core.directory.metadata.version = 0
+    core.divergences.reports.news = []
+    core.has_unwritten = False
+    return core
 
 
 async def test_an_exception_in_a_delivery_fails_only_that_stream() -> None:
-    pump, fatal, error, delivered = quiet_pump(), MagicMock(), KeyError("a bug"), []
-    pump.streams.open.side_effect = [1, 2]
-    loop = NodeLoop(pump, MagicMock(), MagicMock(), "inline", ROOMY, fatal, MagicMock(), MagicMock())
+    core, fatal, error, delivered = quiet_core(), MagicMock(), KeyError("a bug"), []
+    core.streams.open.side_effect = [1, 2]
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, fatal, MagicMock(), MagicMock())
     failing, other = loop.open_stream(MagicMock(side_effect=error)), loop.open_stream(delivered.extend)
-    loop._carry_out(Output(deliveries=[(failing, [Reply(1)]), (other, [Reply(2)])]))
+    loop._carry_out(Ready(deliveries=[(failing, [Reply(1)]), (other, [Reply(2)])]))
     loop.stop()
-    pump.streams.fail.assert_called_once_with(failing, error, [Reply(1)])
+    core.streams.fail.assert_called_once_with(failing, error, [Reply(1)])
     assert delivered == [Reply(2)]
 
 
@@ -58,22 +58,22 @@ async def test_clients_get_their_answers_before_the_next_turn() -> None:
     happened: list[str] = []
     wanted, over = asyncio.Event(), asyncio.Event()
 
-    def step(_now_ms: float, _wall_ms: int) -> Output:
+    def step(_now_ms: float, _wall_ms: int) -> Ready:
         happened.append("turn")
-        pump.busy = len(happened) == 1
-        if not pump.busy:
+        core.busy = len(happened) == 1
+        if not core.busy:
             over.set()
-        return Output()
+        return Ready()
 
-    pump = quiet_pump(step=step)
-    pump.apply.side_effect = lambda _now_ms: Output(deliveries=[(pump.streams.open(), [Reply(1)])])
+    core = quiet_core(step=step)
+    core.apply.side_effect = lambda _now_ms: Ready(deliveries=[(core.streams.open(), [Reply(1)])])
 
     async def client() -> None:
         """Writes as the streams of clients do: all that a connection has is written together, one iteration later."""
         await wanted.wait()
         asyncio.get_running_loop().call_soon(happened.append, "answer")
 
-    loop = NodeLoop(pump, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.open_stream(lambda _events: wanted.set())
     writing = asyncio.create_task(client())
     await asyncio.sleep(0)
@@ -87,20 +87,20 @@ async def test_clients_get_their_answers_before_the_next_turn() -> None:
 async def test_a_frame_that_is_too_large_is_lost_and_the_node_goes_on() -> None:
     over, failed = asyncio.Event(), MagicMock()
     failed.side_effect = lambda _error: over.set()
-    pump = quiet_pump()
-    pump.step.return_value = Output(frames=[(NodeId("n2"), Lane.BULK, bytes(FRAME_BYTES_MAX + 1))])
-    pump.apply.return_value = Output()
+    core = quiet_core()
+    core.step.return_value = Ready(frames=[(NodeId("n2"), Lane.BULK, bytes(FRAME_BYTES_MAX + 1))])
+    core.apply.return_value = Ready()
     transport = TcpPeerTransport(
         cluster_id="c", node=NodeId("n1"), boot_generation=1, host="", port=0, events=MagicMock(), source=random.Random(1)
     )
-    loop = NodeLoop(pump, MagicMock(), transport, "inline", ROOMY, failed, MagicMock(), MagicMock())
+    loop = NodeLoop(core, MagicMock(), transport, "inline", ROOMY, failed, MagicMock(), MagicMock())
     loop.on_turn.append(over.set)
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
     loop.stop()
     failed.assert_not_called()
-    assert [call.args[:2] for call in pump.on_frame_lost.call_args_list] == [(NodeId("n2"), Lane.BULK)]
+    assert [call.args[:2] for call in core.on_frame_lost.call_args_list] == [(NodeId("n2"), Lane.BULK)]
 
 
 async def test_a_node_that_stops_waits_for_a_store_that_stalls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,35 +128,35 @@ async def test_a_node_that_stops_waits_for_a_store_that_stalls(tmp_path: Path, m
     RocksEngine.open(tmp_path / "d" / "store").close()
 
 
-async def test_the_pump_knows_at_once_that_a_write_has_filled_the_disk() -> None:
+async def test_the_core_knows_at_once_that_a_write_has_filled_the_disk() -> None:
     """Before the next turn, frames may bring as much again."""
     left, over = [LOOK_EVERY_BYTES], asyncio.Event()
     disk = DiskSpace(NodeId("n1"), lambda _: left[-1], LOOK_EVERY_BYTES)
     batch = Batch()
     batch.put(Family.LOG, b"k", bytes(LOOK_EVERY_BYTES))
-    pump = quiet_pump()
-    pump.step.return_value = Output(write=1, batch=batch)
-    pump.apply.side_effect = lambda _now_ms: over.set() or Output()
+    core = quiet_core()
+    core.step.return_value = Ready(write=1, batch=batch)
+    core.apply.side_effect = lambda _now_ms: over.set() or Ready()
     engine = MagicMock()
     engine.write.side_effect = lambda _batch: left.append(0)
-    loop = NodeLoop(pump, engine, MagicMock(), "inline", disk, MagicMock(), MagicMock(), MagicMock())
+    loop = NodeLoop(core, engine, MagicMock(), "inline", disk, MagicMock(), MagicMock(), MagicMock())
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
     loop.stop()
-    told = [name for name, *_ in pump.method_calls if name in ("step", "set_room", "apply")]
+    told = [name for name, *_ in core.method_calls if name in ("step", "set_room", "apply")]
     assert told[:4] == ["set_room", "step", "set_room", "apply"]
-    assert [bool(call.args[0]) for call in pump.set_room.call_args_list[:2]] == [False, True]
+    assert [bool(call.args[0]) for call in core.set_room.call_args_list[:2]] == [False, True]
 
 
 async def test_what_was_saved_between_two_turns_is_written_before_the_step() -> None:
-    over, pump, engine, batch = asyncio.Event(), quiet_pump(), MagicMock(), Batch()
+    over, core, engine, batch = asyncio.Event(), quiet_core(), MagicMock(), Batch()
     batch.put(Family.RECORDS, b"k", b"v")
     written: list[int] = []
-    pump.has_unwritten, pump.flush.return_value = True, Output(write=1, batch=batch)
-    pump.step.side_effect = lambda *_: written.append(engine.write.call_count) or Output()
-    pump.apply.side_effect = lambda _now_ms: over.set() or Output()
-    loop = NodeLoop(pump, engine, MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    core.has_unwritten, core.flush.return_value = True, Ready(write=1, batch=batch)
+    core.step.side_effect = lambda *_: written.append(engine.write.call_count) or Ready()
+    core.apply.side_effect = lambda _now_ms: over.set() or Ready()
+    loop = NodeLoop(core, engine, MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
@@ -168,17 +168,17 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
     """Just the slow disks are synced there."""
     now_ms = [0.0]
     monkeypatch.setattr("cluster.node.loop.monotonic_ms", lambda: now_ms[-1])
-    over, pump, engine = asyncio.Event(), quiet_pump(), MagicMock()
+    over, core, engine = asyncio.Event(), quiet_core(), MagicMock()
 
-    def persisted(_write: int, _now_ms: float) -> Output:
-        pump.needs_sync = False
+    def persisted(_write: int, _now_ms: float) -> Ready:
+        core.needs_sync = False
         over.set()
-        return Output()
+        return Ready()
 
-    pump.needs_sync, pump.persisted = True, persisted
-    pump.step.return_value = pump.apply.return_value = Output()
+    core.needs_sync, core.persisted = True, persisted
+    core.step.return_value = core.apply.return_value = Ready()
     engine.sync.side_effect = lambda: now_ms.append(256.0)
-    loop = NodeLoop(pump, engine, MagicMock(), "thread", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    loop = NodeLoop(core, engine, MagicMock(), "thread", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.wake()
     async with asyncio.timeout(10):
         await over.wait()
@@ -190,15 +190,15 @@ async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> N
     """Large deltas did not fit, and the small answer behind them did. It came before the peer was told of the loss."""
     n2, n3 = NodeId("n2"), NodeId("n3")
     others = [(n2, Lane.BULK, b"chunk"), (n3, Lane.RAFT, b"entries")]
-    pump, transport = quiet_pump(), MagicMock()
-    pump.step.return_value = Output(frames=[(n2, Lane.RAFT, b"large deltas"), (n2, Lane.RAFT, b"answer"), *others])
-    pump.apply.return_value = Output()
+    core, transport = quiet_core(), MagicMock()
+    core.step.return_value = Ready(frames=[(n2, Lane.RAFT, b"large deltas"), (n2, Lane.RAFT, b"answer"), *others])
+    core.apply.return_value = Ready()
     transport.send.side_effect = lambda _node, _lane, frame: len(frame) < 10
-    loop = NodeLoop(pump, MagicMock(), transport, "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    loop = NodeLoop(core, MagicMock(), transport, "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
     loop.make_durable()
     loop.stop()
     assert [call.args for call in transport.send.call_args_list[1:]] == others
-    assert [call.args[:2] for call in pump.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
+    assert [call.args[:2] for call in core.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
 
 
 async def test_decisions_are_followed_although_the_first_turn_ran_while_gossip_started(
@@ -229,7 +229,7 @@ async def test_an_engine_that_fails_while_operations_are_routed_ends_the_node(mo
     _, client = tallies("a", nodes=1, shards=1)
     error, failed = StorageError("input/output error"), MagicMock()
     monkeypatch.setattr(MemoryEngine, "get", MagicMock(side_effect=error))
-    loop = NodeLoop(client.node.pump, MagicMock(), MagicMock(), "inline", ROOMY, failed, MagicMock(), MagicMock())
+    loop = NodeLoop(client.node.core, MagicMock(), MagicMock(), "inline", ROOMY, failed, MagicMock(), MagicMock())
     NodeStream(loop, MagicMock()).submit([client.operation(Kind.READ, "b", consistency=Consistency.ANY)])
     loop.stop()
     failed.assert_called_once_with(error)

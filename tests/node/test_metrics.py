@@ -15,9 +15,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
 from cluster.node.call_times import CallTimes
-from cluster.node.figures import COUNTERS, GAUGES
-from cluster.node.labelled_figures import LABELLED
+from cluster.node.labelled_metrics import LABELLED
 from cluster.node.metrics import HISTOGRAMS, NodeCollector
+from cluster.node.node_metrics import COUNTERS, GAUGES
 from tests.listening import TIMEOUT_S
 from tests.transport.recorder import free_port
 
@@ -38,12 +38,14 @@ def read(port: int) -> dict[str, float]:
 
 def test_prometheus_can_add_up_and_rank_what_it_reads() -> None:
     """One NaN makes a sum of all nodes NaN, and percentiles need a last bucket of this spelling."""
-    figures = SimpleNamespace(latest={"moot_nodes_alive": 3, "moot_archive_lag_seconds": math.nan, "moot_fsyncs_total": 7})
-    figures.labelled = SimpleNamespace(latest={"moot_shard_commands_total": {"3": 5}, "moot_peer_silence_seconds": {"n2": 1}})
+    node_metrics = SimpleNamespace(latest={"moot_nodes_alive": 3, "moot_archive_lag_seconds": math.nan, "moot_fsyncs_total": 7})
+    node_metrics.labelled = SimpleNamespace(
+        latest={"moot_shard_commands_total": {"3": 5}, "moot_peer_silence_seconds": {"n2": 1}}
+    )
     times = CallTimes()
     times.note(1e9, 2, 0.0)
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(figures, times))  # type: ignore[arg-type]
+    registry.register(NodeCollector(node_metrics, times))  # type: ignore[arg-type]
     shown = generate_latest(registry).decode()
     assert 'moot_call_seconds_bucket{le="+Inf"} 2.0' in shown
     assert "moot_nodes_alive 3.0" in shown

@@ -27,8 +27,8 @@ from cluster.node import object_store
 from cluster.node.folder_objects import DRAFTS_KEPT_S
 from cluster.node.object_store import Created, ObjectStore
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys, KeyMissing
+from tests.core.archiving.store import add, started
 from tests.node.membership.test_bootstrap import a_cluster, comes
-from tests.pump.archiving.store import add, started
 
 pytestmark = pytest.mark.slow
 
@@ -371,7 +371,7 @@ async def test_an_erasure_says_that_the_bucket_keeps_old_versions(service, monke
         source = b"from cluster import Document, anyone\n\nclass Note(Document):\n    gate = anyone\n"
         await client.admin("DeploySpace", space="note", files=[{"path": "note.py", "content": source}])
         await client.create("note", "a")
-        archiver = node.pump.archiver
+        archiver = node.core.archiver
         assert archiver is not None
         await comes(lambda: archiver.uploads.keeps_versions)
         assert (await client.admin("GetStatus")).archive.keeps_versions

@@ -6,9 +6,9 @@ import logging
 
 import pytest
 
+from cluster.core.clocks import Clocks
 from cluster.ids import NodeId
 from cluster.node.own_clock import OwnClock
-from cluster.pump.clocks import Clocks
 
 TRUE_MS = 1_700_000_000_000
 

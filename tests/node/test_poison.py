@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from cluster.node.poison import PageMarker
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
-COMMAND = Command(CommandKind.SEND, "text", "a", "edit", b"{}", "alice@acme", b"", 0, 0, b"")
+COMMAND = LogCommand(CommandKind.SEND, "text", "a", "edit", b"{}", "alice@acme", b"", 0, 0, b"")
 
 
 def die_while_running(directory: Path, index: int) -> None:

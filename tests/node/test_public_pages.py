@@ -22,7 +22,7 @@ def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
     for each in deployments[1:]:
         space = space.deployed(each)
     spaces: dict[str, Space] = {"kanban": space}
-    directory: Any = SimpleNamespace(find_space=spaces.get, decisions=SimpleNamespace(bundle_format=bundle_format))
+    directory: Any = SimpleNamespace(find_space=spaces.get, metadata=SimpleNamespace(bundle_format=bundle_format))
     pages = PublicPages(cast(Directory, directory), {b"open": OPEN, b"manifest": MANIFEST, b"closed": CLOSED}.get)
     assert not pages.may_have("other")
     return pages.may_have("kanban")

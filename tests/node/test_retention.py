@@ -31,20 +31,20 @@ from cluster.archive.names import (
     parse_base_name,
 )
 from cluster.archive.packs import Pack, encode_pack
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged, InvalidRequest, Unavailable
 from cluster.node import retention
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import delete_outdated, judged
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.archiving.known import KnownHistory
 from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
-from cluster.shard.model.document import Record
-from tests.pump.archiving.films import archived, hung
-from tests.pump.archiving.store import Store, add, ask, leader_of, shard_of, started
-from tests.pump.files.album import ALBUM
+from cluster.shard.model.document import DocumentCheckpoint
+from tests.core.archiving.films import archived, hung
+from tests.core.archiving.store import Store, add, ask, leader_of, shard_of, started
+from tests.core.files.album import ALBUM
 from tests.restore.restored import NODE, record, restored
 
 pytestmark = pytest.mark.slow
@@ -58,7 +58,7 @@ KNOWN = KnownHistory(highest_shard=2)
 class Written(Store):
     """What a cluster has written in some days. moments: the document `a` as it was, by the time of its shard."""
 
-    moments: dict[int, Record]
+    moments: dict[int, DocumentCheckpoint]
 
     @property
     def now_ms(self) -> int:
@@ -73,7 +73,7 @@ def written() -> Written:
     written.objects, written.moments = store.objects, {}
     for _ in range(DAYS):
         add(client, written, 3)
-        written.moments[leader_of(world, shard).pump.replicas[shard].time_ms] = record(world, "a")
+        written.moments[leader_of(world, shard).core.replicas[shard].time_ms] = record(world, "a")
         written.run(5)
         add(client, written, 2)
         written.run(1_000)
@@ -123,7 +123,7 @@ def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """One document rests from the first day on, the others are used each day and left to the archive again."""
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=200, base_every_ms=500, cold_after_ms=1_000, cold_bytes_min=0)
     world, store, client = started(cold, cluster_id=bytes.fromhex(CLUSTER))
     for key in "bcdefg":

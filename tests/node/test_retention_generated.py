@@ -10,8 +10,8 @@ import pytest
 from cluster.archive.bases import BaseEnd, encode_end, encode_records
 from cluster.archive.logs import encode_log, part_of
 from cluster.archive.names import DAY_MS, BaseName, log_name
+from cluster.core.archiving.known import KnownHistory
 from cluster.node.retention import judged
-from cluster.pump.archiving.known import KnownHistory
 from cluster.raft.lineage import UNFORKED, Lineage, next_line
 from cluster.raft.messages import Configuration, Run
 from cluster.restore.catalog import Archive, read_catalog

@@ -16,7 +16,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.session.trace_context import parent_of
 from cluster.shard.model.traces import CALL, Span
-from tests.pump.waiting import Worker, clocks
+from tests.core.waiting import Worker, clocks
 
 pytest.importorskip("opentelemetry.sdk", reason="`make setup` installs the extra `traces`")
 

@@ -13,8 +13,8 @@ from cluster.ids import DocumentId
 from cluster.overview import links
 from cluster.session.operations import Kind
 from cluster.shard.model.document import FREEZE_AFTER_POISON, decode_record
-from tests.pump.clients.test_links import BUNDLE, SPACE, ask, comes_to_see, mirrors
-from tests.pump.world import Client, World
+from tests.core.clients.test_links import BUNDLE, SPACE, ask, comes_to_see, mirrors
+from tests.core.world import Client, World
 
 
 class Asked:

@@ -58,7 +58,7 @@ def test_every_upward_or_sideways_import_is_found(skeleton: Path) -> None:
         "raft.messages": "cluster.gossip",
         "session.operations": "cluster.documents",
         "gateway.backend": "cluster.transport",
-        "pump.frames": "cluster.node",
+        "core.frames": "cluster.node",
         "errors": "cluster.shardmap",
         "client.client": "cluster.cli",
     }
@@ -104,7 +104,7 @@ def test_every_pure_layer_that_reaches_for_the_world_is_found(skeleton: Path) ->
         "raft.core": "asyncio",
         "gossip.core": "time",
         "shard.replica": "random",
-        "pump.pump": "socket",
+        "core.core": "socket",
         "documents.program": "threading",
         "router": "grpc",
         "session.table": "rocksdict",
@@ -126,8 +126,8 @@ def test_a_pure_layer_may_name_random_in_its_annotations(skeleton: Path) -> None
     assert run.returncode == 0, run.stdout
 
 
-def test_every_package_and_module_from_the_pump_down_is_declared_pure() -> None:
-    names = {name for layer in LAYERS[LAYERS.index("pump") :] for name in re.findall(r"\w+", layer)}
+def test_every_package_and_module_from_the_core_down_is_declared_pure() -> None:
+    names = {name for layer in LAYERS[LAYERS.index("core") :] for name in re.findall(r"\w+", layer)}
     exempt = {
         "v1": "generated",
         "web": "files for browsers",
@@ -139,4 +139,4 @@ def test_every_package_and_module_from_the_pump_down_is_declared_pure() -> None:
         if (ROOT / "cluster" / name / "__init__.py").exists() or (ROOT / "cluster" / f"{name}.py").exists()
     }
     assert {f"cluster.{name}" for name in present} <= set(PURE["source_modules"])
-    assert {"cluster.raft", "cluster.pump"} <= {f"cluster.{name}" for name in present}
+    assert {"cluster.raft", "cluster.core"} <= {f"cluster.{name}" for name in present}

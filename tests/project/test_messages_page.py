@@ -6,10 +6,10 @@ import re
 from pathlib import Path
 from typing import get_args
 
+from cluster.core.liveness import LivenessMessage
 from cluster.gossip import messages as gossip
-from cluster.pump.liveness import LivenessMessage
 from cluster.raft import messages as raft
-from cluster.shard.messages.turn import BulkLaneItem, RaftLaneItem
+from cluster.shard.messages.ready import BulkLaneItem, RaftLaneItem
 from cluster.transport.introduction import Introduced
 from cluster.transport.peer_wire import Opening
 

@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 ROOT = Path(__file__).parents[2]
-PURE = ["documents", "gossip", "placement", "pump", "raft", "router", "session", "shard", "shardmap"]
+PURE = ["documents", "gossip", "placement", "core", "raft", "router", "session", "shard", "shardmap"]
 AMBIENT_CALLS = {"os.urandom", "os.getrandom", "os.environ.get", "os.getenv", "uuid.uuid1", "uuid.uuid4", "os.getpid"}
 
 

@@ -3,10 +3,10 @@
 import pytest
 
 from cluster.cli.space_check import _shadowed
+from cluster.core.replicas import aborts
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.runaways import Runaway
 from cluster.ids import DocumentId
-from cluster.pump.replicas import aborts
 from cluster.replay.verify import replay
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.aborts import ABORTS_TO_FREEZE
@@ -57,7 +57,7 @@ class Node:
 
     def deploy(self, step):
         self.node.deploy(BELL.space, self.bundle(step))
-        return self.node.pump.directory.space(BELL.space).code_hash
+        return self.node.core.directory.space(BELL.space).code_hash
 
     def send(self, channel):
         stream = self.node.open_stream(lambda events: None)

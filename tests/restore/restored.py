@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from cluster.ids import NodeId
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Restore, plan_restore
-from cluster.shard.model.document import Record, decode_record
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.storage.memory import MemoryEngine
-from tests.pump.archiving.store import Store
-from tests.pump.world import World
+from tests.core.archiving.store import Store
+from tests.core.world import World
 
 NODE = NodeId("n1")
 
@@ -42,17 +42,17 @@ def restored(
     node.crash(lose_unsynced=False)  # a restored directory has had no power loss
     node.engine = engine.crash()  # everything was synced
     node.boot()
-    world.run_until(lambda: all(each.serves and each.applied == each.raft.last_index for each in node.pump.replicas.values()))
+    world.run_until(lambda: all(each.serves and each.applied == each.raft.last_index for each in node.core.replicas.values()))
     return world
 
 
-def comparable(body: bytes) -> Record:
+def comparable(body: bytes) -> DocumentCheckpoint:
     """A record without its epoch and without the entry at which it was last changed: a restore changes these."""
     return replace(decode_record(body), epoch=0, applied_through=0, upgraded_index=0)
 
 
-def record(world: World, key: str, space: str = "tally") -> Record:
+def record(world: World, key: str, space: str = "tally") -> DocumentCheckpoint:
     """What the leader of a document has, as `comparable`."""
-    shard = next(iter(world.nodes.values())).pump.router.shard_of(space, key)
-    live = world.leader_of(shard).pump.replicas[shard].cache.get(space, key)
+    shard = next(iter(world.nodes.values())).core.router.shard_of(space, key)
+    live = world.leader_of(shard).core.replicas[shard].cache.get(space, key)
     return comparable(live.record())

@@ -17,7 +17,7 @@ from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Configuration, Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog
-from cluster.restore.past import Past, earlier_pasts
+from cluster.restore.restore_source import RestoreSource, earlier_pasts
 from cluster.restore.verify import verify
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
@@ -82,7 +82,7 @@ class Bucket:
     def catalog(self) -> Catalog:
         return read_catalog(Archive(self, CLUSTER))
 
-    def past(self, shard: int = 1) -> Past:
+    def past(self, shard: int = 1) -> RestoreSource:
         found, missing = self.catalog().pasts()
         assert ShardId(shard) in found, missing
         return found[ShardId(shard)]
@@ -91,7 +91,7 @@ class Bucket:
         return self.catalog().pasts()[1][ShardId(shard)]
 
 
-def entries(past: Past) -> list[tuple[int, int, int]]:
+def entries(past: RestoreSource) -> list[tuple[int, int, int]]:
     """Shard, first and last entry of each stretch."""
     return [(each.shard, each.first, each.last) for each in past.entries]
 

@@ -11,21 +11,21 @@ from msgspec.structs import astuple, replace
 
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import LOGS
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.config import CoreConfig
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import Settings
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.consistency import CLOCK_SKEW_MS
-from cluster.restore.past import Stretch
 from cluster.restore.restore import plan_restore
+from cluster.restore.restore_source import LogSegment
 from cluster.session.operations import Kind
 from cluster.shard.model.causes import causes_in
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 from cluster.shardmap.hashing import key_hash
-from tests.pump.archiving.store import SMALL, Store
-from tests.pump.clients.test_sends import BELL, DIARY, FULL, SPACE, Purses
-from tests.pump.waiting import AnyLoader
+from tests.core.archiving.store import SMALL, Store
+from tests.core.clients.test_sends import BELL, DIARY, FULL, SPACE, Purses
+from tests.core.waiting import AnyLoader
 from tests.restore.restored import restored
 from tests.restore.test_restore import forget_bases
 from tests.seeds import share, tiered
@@ -35,7 +35,7 @@ class Bank(Purses):
     """Purses with an archive. a, b: two keys in different shards."""
 
     def __init__(self, every_ms=100, base_commands=1_000_000, **options) -> None:
-        super().__init__(pump=PumpConfig(archive=ArchiveConfig(every_ms=every_ms, base_commands=base_commands)), **options)
+        super().__init__(core=CoreConfig(archive=ArchiveConfig(every_ms=every_ms, base_commands=base_commands)), **options)
         self.store = Store(self.world)
         self.a, self.b = self.apart()
 
@@ -60,7 +60,7 @@ class Bank(Purses):
         for name in self.store.names(LOGS):
             pieces = []
             for part, runs in decode_log(name, self.store.objects[name], ""):
-                kept = Stretch(max(first, part.first), min(last, part.last), name, part.shard, part.line)
+                kept = LogSegment(max(first, part.first), min(last, part.last), name, part.shard, part.line)
                 if part.shard != shard:
                     pieces.append((part, runs))
                 elif kept.first <= kept.last:
@@ -116,7 +116,7 @@ def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
         if step % 7 == 3:
             key = chance.choice(keys)
             leader = bank.leader(key)
-            leader.pump.changes.transfer(bank.shard_of(key), chance.choice(world.others(leader)).name, world.now_ms)
+            leader.core.changes.transfer(bank.shard_of(key), chance.choice(world.others(leader)).name, world.now_ms)
         if step == 15:
             bank.split(chance.choice(keys))
         bank.store.run(chance.randint(10, 200))
@@ -219,10 +219,10 @@ def test_a_base_with_entries_beyond_the_cut_or_the_log_is_not_used(*, logged: bo
 
 
 def test_a_base_that_was_read_while_commands_ran_needs_their_entries(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.pump.archiving.bases.READ_BYTES", 1)
-    slow = PumpConfig(archive=ArchiveConfig(every_ms=3_600_000, base_bytes_per_second=400))
+    monkeypatch.setattr("cluster.core.archiving.bases.READ_BYTES", 1)
+    slow = CoreConfig(archive=ArchiveConfig(every_ms=3_600_000, base_bytes_per_second=400))
     bank, keys = Bank.__new__(Bank), list("abcdefgh")
-    Purses.__init__(bank, pump=slow, shards=1, compaction=SMALL)
+    Purses.__init__(bank, core=slow, shards=1, compaction=SMALL)
     for key in keys:
         bank.ask(Kind.CREATE, key)
     store = bank.store = Store(bank.world)
@@ -270,7 +270,7 @@ def test_an_unannounced_shard_of_which_only_a_base_arrived_is_reported() -> None
 
 @pytest.mark.parametrize("erased", ["target", "sender"])
 def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     bank = Bank()
     a, b = bank.a, bank.b
     last = bank.open(a, b).archived(a)
@@ -289,7 +289,7 @@ def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, mo
 
 @pytest.mark.parametrize("split", [False, True])
 def test_the_cut_does_not_cost_a_document_whose_history_was_erased(monkeypatch: pytest.MonkeyPatch, *, split: bool) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     bank = Bank()
     a, b = bank.a, bank.b
     last = bank.open(a, b).archived(a)

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.restore.cut import Log, newest_cut
-from cluster.restore.past import Stretch
+from cluster.restore.restore_source import LogSegment
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, newest
 
@@ -26,17 +26,17 @@ class Logs:
     def add(self, shard, last, causes=None, floor=0, lineage=UNFORKED):
         """causes: by index."""
         self.causes[shard] = causes = causes or {}
-        stretches = []
+        segments = []
         for first in range(1, last + 1, 3):
             indexes = range(first, min(first + 3, last + 1))
             summary = newest(cause for index in indexes for cause in causes.get(index, ()))
-            stretches.append(Stretch(first, indexes[-1], "", shard, 0, 0, tuple(summary)))
-        self.logs.append(Log(shard, shard, lineage, stretches, floor, last))
+            segments.append(LogSegment(first, indexes[-1], "", shard, 0, 0, tuple(summary)))
+        self.logs.append(Log(shard, shard, lineage, segments, floor, last))
         return self
 
-    def read(self, stretch):
-        self.was_read.append((stretch.shard, stretch.first))
-        return [(index, self.causes[stretch.shard].get(index, ())) for index in range(stretch.first, stretch.last + 1)]
+    def read(self, segment):
+        self.was_read.append((segment.shard, segment.first))
+        return [(index, self.causes[segment.shard].get(index, ())) for index in range(segment.first, segment.last + 1)]
 
     def cut(self):
         return newest_cut(self.logs, self.read)

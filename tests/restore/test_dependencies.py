@@ -8,23 +8,23 @@ from chaos.sim.bare_admin import run_command
 from cluster.archive.bases import encode_code
 from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name, pack_name
 from cluster.archive.packs import Pack, decode_pack, encode_pack
+from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import ArchiveDamaged
 from cluster.ids import NodeId
 from cluster.node.base_checks import BaseChecks
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan
-from cluster.pump.archiving.config import ArchiveConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
 from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Batch, Family
-from tests.pump.archiving import films
-from tests.pump.archiving.store import Store, add, ask, shard_of, started
-from tests.pump.archiving.test_shelving import COLD, is_shelved
-from tests.pump.recoveries import command, recover
+from tests.core.archiving import films
+from tests.core.archiving.store import Store, add, ask, shard_of, started
+from tests.core.archiving.test_shelving import COLD, is_shelved
+from tests.core.recoveries import command, recover
 from tests.restore.restored import record, restored
 from tests.restore.test_restore import forget_deployments
 
@@ -48,8 +48,8 @@ def lose_majority(store: Store) -> None:
 
 def drop_replica(store: Store) -> None:
     """n1 has no replica of tally/a."""
-    pump, shard = store.world.nodes["n1"].pump, shard_of(store.world)
-    pump._lifecycle._remove(shard, pump.replicas[shard].raft.term, NodeId("n2"))
+    core, shard = store.world.nodes["n1"].core, shard_of(store.world)
+    core._lifecycle._remove(shard, core.replicas[shard].raft.term, NodeId("n2"))
 
 
 def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:
@@ -60,7 +60,7 @@ def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:
 @pytest.fixture
 def shelved(monkeypatch: pytest.MonkeyPatch) -> Store:
     """The majority has shelved tally/a while n1 was cut off."""
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     world, store, client = started(COLD)
     assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None
     store.run(200)
@@ -91,8 +91,8 @@ def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable
 
 
 def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
-    monkeypatch.setattr("cluster.pump.archiving.packing.pack_name", lambda *parts: pack_name(*parts).rpartition("-")[0])
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.core.archiving.packing.pack_name", lambda *parts: pack_name(*parts).rpartition("-")[0])
     world, store, client = started(COLD)
     earlier = world.records("a")[0]
     assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None

@@ -11,21 +11,21 @@ from chaos.sim.bare_admin import run_command
 from cluster.archive.bases import encode_end
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import BASES, ERASED, LOGS
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.config import CoreConfig
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery_plan import Origin
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive, read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
 from cluster.shard import applying
 from cluster.shardmap.hashing import key_hash
-from tests.pump.archiving.store import Store
-from tests.pump.moving import move
-from tests.pump.recoveries import command, recover
-from tests.pump.replicas.test_quorum_recovery import lose as lose_nodes
-from tests.pump.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT, move_child
-from tests.pump.world import World, tallies
+from tests.core.archiving.store import Store
+from tests.core.moving import move
+from tests.core.recoveries import command, recover
+from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
+from tests.core.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT, move_child
+from tests.core.world import World, tallies
 from tests.restore.restored import restored
 from tests.restore.test_restore import forget_bases, lose
 
@@ -35,7 +35,7 @@ LOW, HIGH = KEYS[0], KEYS[-1]
 
 @pytest.fixture(autouse=True)
 def _one_release_and_no_old_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     send = World.send  # a restored world has none of the old nodes
     monkeypatch.setattr(World, "send", lambda self, one, to, *rest: to not in self.nodes or send(self, one, to, *rest))
 
@@ -44,8 +44,8 @@ class Cluster:
     """One shard with an archive. Both documents have the number 7."""
 
     def __init__(self, nodes: int = 3, base_commands: int = 1_000_000) -> None:
-        pump = PumpConfig(archive=ArchiveConfig(every_ms=100, base_commands=base_commands))
-        self.world, _ = tallies(*KEYS, nodes=nodes, shards=1, registry=True, pump=pump)
+        core = CoreConfig(archive=ArchiveConfig(every_ms=100, base_commands=base_commands))
+        self.world, _ = tallies(*KEYS, nodes=nodes, shards=1, registry=True, core=core)
         self.store = Store(self.world)
         self.store.run(1_200)
         self.add(7, LOW, HIGH)
@@ -239,10 +239,10 @@ def test_a_child_keeps_the_entries_of_its_parent_only_up_to_the_split(split_in: 
         cluster.isolate("n1")
     else:
         if world.leader_of(PARENT) is survivor:
-            survivor.pump.changes.transfer(PARENT, "n2", world.now_ms)
+            survivor.core.changes.transfer(PARENT, "n2", world.now_ms)
             world.run(500)
         apply_some = applying._apply_some
-        stopped = survivor.pump.replicas[PARENT]
+        stopped = survivor.core.replicas[PARENT]
         monkeypatch.setattr(applying, "_apply_some", lambda self, *rest: self is not stopped and apply_some(self, *rest))
     cluster.split()
     (division,) = cluster.plan().catalog.divisions[CHILD]
@@ -279,7 +279,7 @@ def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
 @pytest.mark.slow
 def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
     cluster = Cluster(nodes=4)
-    lost = [name for name, node in cluster.world.nodes.items() if PARENT in node.pump.replicas]
+    lost = [name for name, node in cluster.world.nodes.items() if PARENT in node.core.replicas]
     lose_nodes(cluster.world, *lost)
     base, end, _ = cluster.store.bases(PARENT)[-1]
     for ahead in (0, 1):

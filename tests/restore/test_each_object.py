@@ -11,17 +11,17 @@ import pytest
 
 from cluster.archive.logs import decode_log
 from cluster.archive.names import BASES, CODE, LOGS, PACKS, parse_log_name
+from cluster.core.config import CoreConfig
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD
-from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
-from tests.pump.archiving.store import Store, ask
-from tests.pump.archiving.test_shelving import COLD, is_shelved
-from tests.pump.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT
-from tests.pump.world import World, tallies
+from tests.core.archiving.store import Store, ask
+from tests.core.archiving.test_shelving import COLD, is_shelved
+from tests.core.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT
+from tests.core.world import World, tallies
 from tests.restore.restored import record, restored
 from tests.seeds import stride
 
@@ -38,10 +38,10 @@ STRIDE = 5
 def written() -> Iterator[Store]:
     """An archive with the whole log, a split, several bases of each shard, packs, and entries after the newest bases."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+        patch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
         send = World.send  # a restored world has none of the old nodes
         patch.setattr(World, "send", lambda self, one, to, *rest: to not in self.nodes or send(self, one, to, *rest))
-        world, client = tallies(*STATE, nodes=3, shards=1, registry=True, pump=PumpConfig(archive=COLD))
+        world, client = tallies(*STATE, nodes=3, shards=1, registry=True, core=CoreConfig(archive=COLD))
         store = Store(world)
 
         def add(amount: int, duration_ms: int) -> None:

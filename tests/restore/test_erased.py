@@ -6,21 +6,21 @@ import pytest
 
 from cluster.archive.erased import ErasedName, encode_erased
 from cluster.archive.names import BASES, ERASED, LOGS
+from cluster.core.archiving.config import ArchiveConfig
 from cluster.ids import DocumentId, LogIndex, ShardId
-from cluster.pump.archiving.config import ArchiveConfig
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.erased import erased_later
-from cluster.restore.past import Lines, Past, Stretch
 from cluster.restore.restore import plan_restore
+from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
 from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Shard
-from tests.pump.archiving.store import Store, add, started
-from tests.pump.archiving.test_identity import findings
-from tests.pump.tally import session_id
-from tests.pump.world import Client, World
+from tests.core.archiving.store import Store, add, started
+from tests.core.archiving.test_identity import findings
+from tests.core.tally import session_id
+from tests.core.world import Client, World
 from tests.restore.restored import NODE, record, restored
 from tests.restore.test_catalog import CLUSTER, Bucket
 from tests.restore.test_restore import recover_from_the_first
@@ -46,7 +46,7 @@ def told(config: ArchiveConfig) -> tuple[World, Store, Client]:
 
 @pytest.fixture(autouse=True)
 def _no_older_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
 
 
 def total(world: World, key: str) -> object:
@@ -76,7 +76,7 @@ def test_a_refused_erasure_leaves_no_note() -> None:
     """Else every restore would leave out a document that nobody has erased."""
     world, store, client = told(ArchiveConfig(every_ms=100))
     for node in world.nodes.values():
-        node.pump.replicas[node.pump.router.shard_of("tally", "a")].cache.get("tally", "a").frozen = "divergence"
+        node.core.replicas[node.core.router.shard_of("tally", "a")].cache.get("tally", "a").frozen = "divergence"
     refused = client.insist(Kind.ERASE, "a", "", ORDER)
     assert refused.failure is not None
     assert refused.failure.reason == "DOCUMENT_FROZEN"
@@ -90,16 +90,19 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     line, last = ends
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
-    entries = [Stretch(LogIndex(1), LogIndex(3), "", ShardId(1), 0), Stretch(LogIndex(4), LogIndex(last), "", ShardId(1), line)]
-    past = Past(None, entries, Lineage((LogIndex(6),) * line), LogIndex(last))
-    assert (a in erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])) == is_left_out
+    entries = [
+        LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 0),
+        LogSegment(LogIndex(4), LogIndex(last), "", ShardId(1), line),
+    ]
+    past = RestoreSource(None, entries, Lineage((LogIndex(6),) * line), LogIndex(last))
+    assert (a in erased_later(Archive(bucket, CLUSTER), LogLineages(), [(WHOLE, past)])) == is_left_out
 
 
 def test_entries_that_were_shipped_again_do_not_stand_for_a_later_erasure() -> None:
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
-    past = Past(None, [Stretch(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
-    assert a in erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])
+    past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
+    assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), [(WHOLE, past)])
 
 
 def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
@@ -120,8 +123,8 @@ def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
     bucket, documents = Bucket(), [DocumentId("tally", key) for key in "ab"]
     for line, document in enumerate(documents):
         bucket.objects[str(ErasedName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
-    past = Past(None, [Stretch(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
-    erased = erased_later(Archive(bucket, CLUSTER), Lines(), [(WHOLE, past)])
+    past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
+    erased = erased_later(Archive(bucket, CLUSTER), LogLineages(), [(WHOLE, past)])
     assert [document in erased for document in documents] == [False, True]
 
 

@@ -9,9 +9,9 @@ from cluster.archive.names import LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.restore.catalog import Archive, read_catalog
-from tests.pump.archiving.store import Store
-from tests.pump.clients.test_sends import FULL
-from tests.pump.replicas.test_recovery_ranges import CHILD, PARENT
+from tests.core.archiving.store import Store
+from tests.core.clients.test_sends import FULL
+from tests.core.replicas.test_recovery_ranges import CHILD, PARENT
 from tests.restore.test_consistency import Bank
 from tests.restore.test_divided_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes  # noqa: F401
 from tests.restore.test_restore import forget_bases

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.archive.names import BASES, CODE, LOGS, NODES
 from cluster.archive.objects import MAGIC
+from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import ArchiveDamaged, InvalidRequest
-from cluster.pump.archiving.config import ArchiveConfig
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.raft.messages import Configuration
 from cluster.restore.catalog import Archive, read_catalog
@@ -15,8 +15,8 @@ from cluster.session.operations import Kind
 from cluster.shard.model.entries import SplitEntry, encode_split
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Split
-from tests.pump.archiving.store import add, started
-from tests.pump.recoveries import planned, recover
+from tests.core.archiving.store import add, started
+from tests.core.recoveries import planned, recover
 from tests.restore.restored import NODE, record, restored
 from tests.restore.test_catalog import CLUSTER, DAY_MS, NOON_MS, Bucket
 
@@ -212,7 +212,7 @@ def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed(
     seen = world.client(NODE).insist(Kind.SEND, "a", "add", {"amount": 77})
     after = restored(store)
     assert 1 << 32 < seen.epoch < after.client().insist(Kind.SEND, "a", "add", {"amount": 5}).epoch < 1 << 53
-    assert after.nodes[NODE].directory.decisions.protocol == 4
+    assert after.nodes[NODE].directory.metadata.protocol == 4
 
 
 def test_only_objects_with_line_numbers_have_format_2() -> None:
@@ -237,9 +237,9 @@ def test_only_objects_with_line_numbers_have_format_2() -> None:
 def test_an_order_with_an_impossible_line_changes_nothing() -> None:
     world, store, _ = started()
     lose_two(world, store)
-    pump = world.nodes[NODE].pump
-    pump.recovery.bar(frozenset({"n2", "n3"}))
+    core = world.nodes[NODE].core
+    core.recovery.bar(frozenset({"n2", "n3"}))
     order = planned(world, "n2", "n3").shards[0]
     with pytest.raises(InvalidRequest, match="not -1"):
-        pump.recovery.recover(replace(order, line=-1), world.now_ms)
+        core.recovery.recover(replace(order, line=-1), world.now_ms)
     assert planned(world, "n2", "n3").shards[0] == order

@@ -1,6 +1,6 @@
 """Archives of earlier releases are restored.
 
-Each file in `archives` was written by the code of its release, in a world of `tests.pump.archiving.store`: three additions to
+Each file in `archives` was written by the code of its release, in a world of `tests.core.archiving.store`: three additions to
 the document `a`, a recovery from one node, and two more. It has the objects, and the document's last view and position.
 """
 
@@ -14,7 +14,7 @@ from cluster.archive.names import BASES
 from cluster.restore.catalog import Archive
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind
-from tests.pump.archiving.store import started
+from tests.core.archiving.store import started
 from tests.restore.restored import restored
 
 

@@ -6,11 +6,11 @@ from chaos.sim.bare_admin import run_command
 from cluster.archive.names import IDENTITY
 from cluster.errors import ForeignArchive
 from cluster.session.operations import Kind
-from tests.pump.archiving.store import Store, add, leader_of, shard_of, started
-from tests.pump.archiving.test_identity import until_complete
-from tests.pump.archiving.test_ownership import gone_back
-from tests.pump.recoveries import command, recover
-from tests.pump.world import World
+from tests.core.archiving.store import Store, add, leader_of, shard_of, started
+from tests.core.archiving.test_identity import until_complete
+from tests.core.archiving.test_ownership import gone_back
+from tests.core.recoveries import command, recover
+from tests.core.world import World
 from tests.restore.restored import record
 
 pytestmark = pytest.mark.slow

@@ -11,11 +11,11 @@ import pytest
 
 from cluster.archive.logs import decode_log, encode_log
 from cluster.archive.names import BASES, CODE, LOGS, PACKS, parse_base_name
+from cluster.core import old_history
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.config import CoreConfig
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
-from cluster.pump import old_history
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.config import PumpConfig
 from cluster.restore.catalog import Archive, read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.restore.verify import verify
@@ -25,12 +25,12 @@ from cluster.shard.persistence.old_history import first_record
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.history import StoredCommands
 from cluster.storage.keys import document_of
-from tests.pump.archiving.store import Store, started
-from tests.pump.moving import move
-from tests.pump.recoveries import recover, recovered_epoch
-from tests.pump.tally import session_id
-from tests.pump.waiting import AnyLoader, Worker, answer, clocks, make, send, view
-from tests.pump.world import Client, World
+from tests.core.archiving.store import Store, started
+from tests.core.moving import move
+from tests.core.recoveries import recover, recovered_epoch
+from tests.core.tally import session_id
+from tests.core.waiting import AnyLoader, Worker, answer, clocks, make, send, view
+from tests.core.world import Client, World
 from tests.restore.restored import NODE, comparable, record, restored
 
 KEYS = "abcdefghijkl"
@@ -75,7 +75,7 @@ def recover_from_the_first(world, store) -> None:
 def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some are shelved in a base, others by the entries behind it. Their last commands had left the disks, too."""
     monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=1_000, cold_bytes_min=0)
     world, store, client = started(cold, history_ms=500)
     fill(client, store, 2)
@@ -100,8 +100,8 @@ def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.Mon
 
 def last_command(world: World, key: str) -> StoredCommands | None:
     """The last row of a document's history, as some node has it."""
-    pump = next(iter(world.nodes.values())).pump
-    return pump.replicas[pump.router.shard_of("tally", key)].stored.history.last(DocumentId("tally", key))
+    core = next(iter(world.nodes.values())).core
+    return core.replicas[core.router.shard_of("tally", key)].stored.history.last(DocumentId("tally", key))
 
 
 def test_every_document_comes_back_and_its_session_goes_on() -> None:
@@ -119,7 +119,7 @@ def test_every_document_comes_back_and_its_session_goes_on() -> None:
     new = client.insist(Kind.SEND, "h", "add", {"amount": 1}, session=session_id(1), sequence=12)
     assert new.failure is None
     assert new.epoch == last.epoch + restored_epochs(store), "no position means two things"
-    after.nodes[NODE].pump.save_records(None)
+    after.nodes[NODE].core.save_records(None)
     after.run(100)
     assert [begins_with_record(after, DocumentId("tally", key)) for key in "abcdefg"] == [True] * 7
     assert not begins_with_record(after, DocumentId("tally", "l")), "it was created after the bases"
@@ -127,8 +127,8 @@ def test_every_document_comes_back_and_its_session_goes_on() -> None:
 
 def begins_with_record(world: World, document: DocumentId) -> bool:
     """Whether a history begins with the last base, and has the record that the document had there. Otherwise it is whole."""
-    pump = world.nodes[NODE].pump
-    replica = pump.replicas[pump.router.shard_of(document.space, document.key)]
+    core = world.nodes[NODE].core
+    replica = core.replicas[core.router.shard_of(document.space, document.key)]
     first = replica.stored.history.first(document)
     assert first is not None
     record = first_record(replica.cache, replica.stored.history, document)
@@ -153,14 +153,14 @@ def test_other_nodes_join_and_get_equal_replicas() -> None:
     for sequence, asked in ((4, NODE), (5, NodeId("n2"))):
         reply = after.client(asked).insist(Kind.SEND, key, "add", {"amount": 1}, session=session_id(1), sequence=sequence)
         assert reply.failure is None
-        after.run_until(lambda: len({node.pump.replicas[PARENT].applied for node in after.holders(PARENT)}) == 1)
+        after.run_until(lambda: len({node.core.replicas[PARENT].applied for node in after.holders(PARENT)}) == 1)
         assert len(set(after.records(key))) == 1
         if asked == NODE:
             after.nodes[NODE].crash()
 
 
 def test_alarms_and_asks_are_held_until_somebody_releases_them() -> None:
-    world, client = clocks(pump=PumpConfig(archive=ArchiveConfig(every_ms=100, base_commands=3)))
+    world, client = clocks(core=CoreConfig(archive=ArchiveConfig(every_ms=100, base_commands=3)))
     store = Store(world)
     make(client, "b")
     for name in "xyz":
@@ -195,7 +195,7 @@ def test_alarms_and_asks_are_held_until_somebody_releases_them() -> None:
 
 
 def test_missed_alarms_ring_at_the_rate_that_was_set_and_later_ones_at_their_time() -> None:
-    world, client = clocks(pump=PumpConfig(archive=ArchiveConfig(every_ms=100)), shards=1)
+    world, client = clocks(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), shards=1)
     store = Store(world)
     keys = [f"d{number}" for number in range(40)]
     for key in keys:
@@ -262,12 +262,12 @@ def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
     crash_and_recover(world, store)
     fill(world.client("n1"), store, 1, first=10, keys="ab")
     store.run(500)
-    assert [each.index for each in plan_restore(Archive(store, ""), at_ms).decisions.isolated] == [1_000_000]
+    assert [each.index for each in plan_restore(Archive(store, ""), at_ms).metadata.isolated] == [1_000_000]
     after = restored(store, at_ms=at_ms)
     assert after.shards == 2
     assert {key: record(after, key) for key in KEYS} == before
     assert not record(after, "new").alive
-    assert [space.deployments for space in after.nodes[NODE].directory.decisions.spaces] == [1]
+    assert [space.deployments for space in after.nodes[NODE].directory.metadata.spaces] == [1]
     assert after.client().insist(Kind.SEND, "a", "add", {"amount": 1}).epoch == restored_epochs(store) + 1, (
         "later than all that anybody saw"
     )
@@ -292,7 +292,7 @@ def split(world: World, store: Store) -> None:
     world.tell_system("split", {"shard": PARENT, "at": hashes[len(hashes) // 2]})
     for _ in range(100):
         store.run(50)
-        if all(CHILD in [each.shard for each in node.pump.router.map.shards] for node in world.nodes.values()):
+        if all(CHILD in [each.shard for each in node.core.router.map.shards] for node in world.nodes.values()):
             return
     raise AssertionError("the shard was not split")
 
@@ -482,9 +482,9 @@ def test_a_moment_before_a_recovery_has_no_later_commands_of_shards_that_rested(
     store.run(300)
     fill(client, store, 2, first=3)
     store.run(300)
-    pump = world.nodes[NODE].pump
-    for replica in 2 * list(pump.replicas.values()):  # as after two days
-        replica.cut_old_log(world.now_ms, pump._turn)
+    core = world.nodes[NODE].core
+    for replica in 2 * list(core.replicas.values()):  # as after two days
+        replica.cut_old_log(world.now_ms, core._turn)
     crash_and_recover(world, store)
     store.run(500)
     after = restored(store, at_ms=at_ms)
@@ -507,7 +507,7 @@ def test_a_moment_before_the_oldest_bases_is_refused() -> None:
         for name in store.names(LOGS):
             pieces = decode_log(name, store.objects[name], "")
             store.objects[name] = encode_log("", 1, [each for each in pieces if each[0].shard != shard])
-        assert newest.point == world.leader_of(shard).pump.replicas[shard].applied
+        assert newest.point == world.leader_of(shard).core.replicas[shard].applied
     fill(client, store, 1, first=5)
     store.run(200)
     with pytest.raises(InvalidRequest, match="the archive reaches back to"):
@@ -516,7 +516,7 @@ def test_a_moment_before_the_oldest_bases_is_refused() -> None:
 
 def archived_again(store: Store, at_ms: float = math.inf) -> tuple[Store, Archive]:
     """The archive that the restored cluster writes."""
-    after = restored(store, at_ms=at_ms, pump=PumpConfig(archive=ArchiveConfig(every_ms=100)), cluster_id=b"second")
+    after = restored(store, at_ms=at_ms, core=CoreConfig(archive=ArchiveConfig(every_ms=100)), cluster_id=b"second")
     second = Store(after)
     second.run(500)
     return second, Archive(second, after.cluster_id.hex())

@@ -14,13 +14,13 @@ from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.placement.surveys import Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, read_catalog
-from cluster.restore.past import Past
+from cluster.restore.restore_source import RestoreSource
 from cluster.restore.survivors import PORTION_BYTES, ArchiveSource, portions
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
-from tests.pump.archiving.store import SHARD, Store, add, shard_of, started
-from tests.pump.recoveries import names, recover
-from tests.pump.world import World
+from tests.core.archiving.store import SHARD, Store, add, shard_of, started
+from tests.core.recoveries import names, recover
+from tests.core.world import World
 from tests.restore.restored import record
 from tests.restore.test_catalog import CLUSTER, Bucket
 
@@ -62,13 +62,13 @@ def test_a_survivor_that_missed_much_gets_it_from_the_archive(had: str) -> None:
         world.nodes[survivor].crash()
         world.nodes[survivor].boot()
     world.run(500)
-    pump, archive = world.nodes[survivor].pump, Archive(store, "")
+    core, archive = world.nodes[survivor].core, Archive(store, "")
     newest = archive.entries(read_catalog(archive).lines[shard, 0].chain(None)[-1])[-1]
     with pytest.raises(QuorumStands):
-        pump.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
-    pump.recovery.bar(names(*lost))
+        core.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
+    core.recovery.bar(names(*lost))
     with pytest.raises(StaleConfiguration, match="do not follow"):
-        pump.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
+        core.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
     assert catch_up(store, survivor, lost)[shard] >= 31
     assert catch_up(store, survivor, lost) == {}
     assert {key: record(world, key) for key in ("a", "later")} == before
@@ -143,7 +143,7 @@ def test_the_plan_says_that_a_base_replaces_a_survivor_whose_last_entry_the_arch
     bucket.log(21, 30, term=term)
     order, is_replaced = planned_from(bucket, 24, commit_index=15), origin is Origin.ARCHIVE
     assert (order.origin, order.kept) == (origin, (0, 30))
-    assert isinstance(missing(bucket, order), Past) == is_replaced
+    assert isinstance(missing(bucket, order), RestoreSource) == is_replaced
     assert ("the command history on n3 is deleted" in order.caution) == is_replaced
 
 
@@ -189,7 +189,7 @@ def test_entries_are_sent_in_portions() -> None:
         11: Run(LogIndex(11), Term(2), [b""]),
         12: Run(LogIndex(12), Term(2), [b"e"]),
     }
-    archive: Any = SimpleNamespace(entries=lambda stretch: [runs[stretch]])
+    archive: Any = SimpleNamespace(entries=lambda segment: [runs[segment]])
     sent = list(portions(archive, runs))  # type: ignore[arg-type]
     assert [(run.first_index, run.term, len(run.payloads)) for run in sent] == [
         (5, 1, 3),

@@ -18,13 +18,13 @@ from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Failure, Operation, Reply
 from cluster.shard.apply.answers import Origin
 from cluster.shard.apply.upgrades import Upgrades
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.deployments import Deployment, Space
-from cluster.shard.model.directory import Decisions
-from cluster.shard.model.entries import Command
+from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import Lease
 from cluster.shard.system.program import bundle_hash
-from tests.pump.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram
+from tests.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram
 from tests.shard.parts import STREAM, TALLY, Parts
 
 WINDOW, SESSIONS_MAX = 4, 6
@@ -112,7 +112,7 @@ class Shard(TallyLoader):
         for bundle in BUNDLES[1:]:
             self.parts.store_code(bundle)
         self.spaces = [Space("tally", TALLY, 1, "operator@moot", 0)]
-        self.log: deque[tuple[list[Origin], list[Command]]] = deque()
+        self.log: deque[tuple[list[Origin], list[LogCommand]]] = deque()
         self.refused: deque[Operation] = deque()
         self.ran: dict[int, Reply] = {}
         self._attempts: list[Attempt] = []
@@ -132,7 +132,7 @@ class Shard(TallyLoader):
     def _propose(self, operations: list[Operation]) -> None:
         arrived = [(STREAM, operations)]
         while arrived:
-            turn = Turn()
+            turn = ReadyBuilder()
             made = self.parts.batcher.make_entries(arrived, self.parts.now_ms, turn)
             self.log += [(origins, commands) for _, origins, commands in made.entries]
             self.refused += [operation for _, operation in made.refused]
@@ -185,7 +185,7 @@ class Shard(TallyLoader):
         self._learn(len(self.spaces))
 
     def _learn(self, count: int) -> None:
-        self.parts.directory.absorb(Decisions(count, None, (self.spaces[count - 1],)))
+        self.parts.directory.absorb(ClusterMetadata(count, None, (self.spaces[count - 1],)))
 
     def toggle_balance(self) -> None:
         """It is used up, or paid again."""

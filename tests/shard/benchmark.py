@@ -27,11 +27,11 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.poison import PageMarker
 from cluster.shard.apply.applier import Applier
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import Decisions, Directory
-from cluster.shard.model.entries import SEMANTICS, Command, CommandKind, Entry, encode_entry
+from cluster.shard.model.directory import ClusterMetadata, Directory
+from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.system.program import bundle_hash
@@ -58,12 +58,12 @@ class Shard:
         bundles, batch = BundleStore(engine), Batch()
         bundles.put(batch, CODE_HASH, CODE)
         engine.write(batch)
-        decisions = Directory(bundles, BundleLoader(), {}, Files(engine))
-        decisions.absorb(Decisions(1, None, (Space("counter", CODE_HASH, 1, "operator@moot", 0),)))
+        metadata = Directory(bundles, BundleLoader(), {}, Files(engine))
+        metadata.absorb(ClusterMetadata(1, None, (Space("counter", CODE_HASH, 1, "operator@moot", 0),)))
         records = RecordStore(engine, shard)
-        self._cache = DocumentCache(records, decisions, records.generation, bytes_max=1 << 30, checkpoints=True)
+        self._cache = DocumentCache(records, metadata, records.generation, bytes_max=1 << 30, checkpoints=True)
         history = HistoryStore(engine, shard)
-        self._applier = Applier(shard, self._cache, history, decisions, marker, print, AppliedDigest(LogIndex(0)))
+        self._applier = Applier(shard, self._cache, history, metadata, marker, print, AppliedDigest(LogIndex(0)))
         self._index = 0
         self._sent: dict[int, int] = {}
 
@@ -78,7 +78,7 @@ class Shard:
             )
             session = b"session" + document.to_bytes(9, "big")
             fields = (f"client-{document}@bench", session, sequence, sequence - 1, CODE_HASH)
-            made.append(Command(kind, "counter", f"document-{document}", channel, payload, *fields))
+            made.append(LogCommand(kind, "counter", f"document-{document}", channel, payload, *fields))
         return encode_entry(Entry(SEMANTICS, 1_000, os.urandom(32), made))
 
     def apply(self, payloads: list[bytes], commands: int, *, leads: bool) -> float:
@@ -89,7 +89,7 @@ class Shard:
         began = time.process_time()
         for payload in payloads:
             self._index += 1
-            turn = Turn()
+            turn = ReadyBuilder()
             self._applier.apply(LogIndex(self._index), payload, origins, turn, 1_000.0)
         taken = time.process_time() - began
         gc.enable()

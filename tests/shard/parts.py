@@ -13,12 +13,12 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.apply.applier import Applier, HandlerFailure
 from cluster.shard.apply.upgrades import UpgradeOrder
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import Decisions, Directory
+from cluster.shard.model.directory import ClusterMetadata, Directory
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import SEMANTICS, Command, CommandKind, Entry, encode_entry
+from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher
@@ -30,8 +30,8 @@ from cluster.storage.engine import Batch
 from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.records import RecordStore
-from tests.pump.tally import BUNDLE, TallyLoader
-from tests.pump.world import Marker
+from tests.core.tally import BUNDLE, TallyLoader
+from tests.core.world import Marker
 
 SHARD = ShardId(1)
 STREAM = (NodeId("n1"), 1)
@@ -66,7 +66,7 @@ class Parts:
             self.store_code(BUNDLE)
         loader = loader or TallyLoader()
         self.directory = Directory(self.bundles, loader, {SYSTEM_CODE: SystemProgram(loader, self.bundles)}, Files(self.engine))
-        self.directory.absorb(Decisions(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
+        self.directory.absorb(ClusterMetadata(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
         self.records = RecordStore(self.engine, SHARD)
         generation = self.records.generation
         self.cache = DocumentCache(self.records, self.directory, generation, bytes_max=bytes_max, checkpoints=checkpoints)
@@ -83,7 +83,7 @@ class Parts:
 
     def command(
         self, kind: CommandKind, key: str, channel: str = "", payload: bytes = b"{}", **more: Unpack[Identity]
-    ) -> Command:
+    ) -> LogCommand:
         fields: Identity = {
             "principal": "alice@acme",
             "session": b"",
@@ -92,12 +92,12 @@ class Parts:
             "code_hash": TALLY,
             **more,
         }
-        return Command(kind, "tally", key, channel, payload, **fields)
+        return LogCommand(kind, "tally", key, channel, payload, **fields)
 
-    def create(self, key: str, **more: Unpack[Identity]) -> Command:
+    def create(self, key: str, **more: Unpack[Identity]) -> LogCommand:
         return self.command(CommandKind.CREATE, key, **more)
 
-    def add(self, key: str, amount: int, **more: Unpack[Identity]) -> Command:
+    def add(self, key: str, amount: int, **more: Unpack[Identity]) -> LogCommand:
         return self.command(CommandKind.SEND, key, "add", b'{"amount":%d}' % amount, **more)
 
     def store_code(self, bundle: bytes) -> None:
@@ -113,8 +113,8 @@ class Parts:
 
     def commit(
         self,
-        commands: Sequence[Command],
-        turn: Turn,
+        commands: Sequence[LogCommand],
+        turn: ReadyBuilder,
         *,
         seed: bytes = bytes(32),
         semantics: int = SEMANTICS,
@@ -126,22 +126,22 @@ class Parts:
         origins = [(STREAM, number) for number in range(len(commands))] if awaited else None
         return self.applier.apply(LogIndex(self.index), payload, origins, turn, float(self.now_ms))
 
-    def apply(self, *commands: Command, seed: bytes = bytes(32)) -> list[Reply]:
+    def apply(self, *commands: LogCommand, seed: bytes = bytes(32)) -> list[Reply]:
         """Commit one entry, write its effects and serve its viewers. Returns the replies."""
-        turn = Turn()
+        turn = ReadyBuilder()
         for live in self.commit(commands, turn, seed=seed):
             self.fanout.changed(live)
         self.fanout.flush(turn)
         self.write(turn)
         return turn.replies.get(STREAM, [])
 
-    def replay(self, *commands: Command, seed: bytes = bytes(32)) -> None:
+    def replay(self, *commands: LogCommand, seed: bytes = bytes(32)) -> None:
         """Apply an entry that no client waits for, as after a restart."""
-        turn = Turn()
+        turn = ReadyBuilder()
         self.commit(commands, turn, seed=seed, awaited=False)
         self.engine.write(turn.batch)
 
-    def write(self, turn: Turn) -> None:
+    def write(self, turn: ReadyBuilder) -> None:
         self.deltas = turn.deltas.get(STREAM, [])
         self.engine.write(turn.batch)
 
@@ -160,16 +160,16 @@ class Parts:
     def live(self, key: str) -> LiveDocument:
         return self.cache.get("tally", key)
 
-    def make_entries(self, *operations: Operation) -> tuple[list[Reply], list[list[Command]]]:
+    def make_entries(self, *operations: Operation) -> tuple[list[Reply], list[list[LogCommand]]]:
         """Refusals, and the commands of each entry."""
-        turn = Turn()
+        turn = ReadyBuilder()
         made = self.batcher.make_entries([(STREAM, list(operations))], self.now_ms, turn)
         answers = [self.batcher.refusal_of(operation) for _, operation in made.refused]
         replies = turn.replies.get(STREAM, []) + [reply for reply in answers if reply]
         return replies, [commands for _, _, commands in made.entries]
 
     def read(self, operation: Operation) -> Reply:
-        turn = Turn()
+        turn = ReadyBuilder()
         self.reader.run(STREAM, operation, turn, float(self.now_ms), Unanswered())
         self.deltas = turn.deltas.get(STREAM, [])
         return turn.replies[STREAM][0]

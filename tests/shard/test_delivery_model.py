@@ -17,8 +17,8 @@ import pytest
 
 from cluster.documents.runtime import ABSENT, LOST, ItemId
 from cluster.shard.messages.items import Fence, Memory, Standing
-from cluster.shard.model.deduplication import Heard, HeardItems, Verdict
-from cluster.shard.proposals.courier import Act, Courier, Ending
+from cluster.shard.model.deduplication import DedupEntry, DedupTable, Verdict
+from cluster.shard.proposals.delivery import Act, DeliveryStateMachine, Ending
 
 DONE, REFUSED = 0, 1
 SENDER = "purse/ann"
@@ -47,7 +47,7 @@ class Leader:
     def __init__(self, world: World) -> None:
         self.world = world
         self.knows = world.sent
-        self.courier = Courier()
+        self.machine = DeliveryStateMachine()
         self.item: ItemId | None = None
         self.attempt = 0
         self.act: Act | None = None
@@ -62,33 +62,33 @@ class Leader:
             self.item = next(iter(self.knows.waiting), None)
             if self.item is not None:
                 cut = self.item[0] != self.knows.epoch
-                self.do(self.courier.begin(self.item, cut=cut, creates=self.knows.waiting[self.item]))
+                self.do(self.machine.begin(self.item, cut=cut, creates=self.knows.waiting[self.item]))
         elif self.leads and self.act is Act.CONFIRM:
-            self.do(self.courier.confirmed())
+            self.do(self.machine.confirmed())
         elif self.leads and self.act is Act.CONCLUDE:
-            self.world.conclude(self.item, self.courier.ending)
+            self.world.conclude(self.item, self.machine.ending)
 
     def do(self, act: Act) -> None:
         self.act = act
         self.attempt += 1
         if act in (Act.GLANCE, Act.ASK, Act.CREATE, Act.DELIVER):
-            self.world.network.append((act, self, self.attempt, self.item, self.courier.fence))
+            self.world.network.append((act, self, self.attempt, self.item, self.machine.fence))
 
     def answered(self, attempt: int, answer: Any) -> None:
         if attempt != self.attempt and "newest answer" in self.world.rules:
             return
         if isinstance(answer, Memory):
             if self.act is Act.ASK:
-                self.do(self.courier.told(answer))
+                self.do(self.machine.told(answer))
             elif self.act is Act.GLANCE:
-                self.do(self.courier.glanced(answer))
+                self.do(self.machine.glanced(answer))
         elif self.act in (Act.CREATE, Act.DELIVER):
-            self.do(self.courier.answered(answer))
+            self.do(self.machine.answered(answer))
 
     def give_up(self) -> None:
         """No answer has come for long."""
         if self.act in (Act.CREATE, Act.DELIVER):
-            self.do(self.courier.answered(None))
+            self.do(self.machine.answered(None))
         elif self.act in (Act.GLANCE, Act.ASK):
             self.do(Act.ASK)
 
@@ -106,7 +106,7 @@ class World:
         self.earlier = [self.sent.copy()]
         self.leaders = [Leader(self)]
         self.network: list[tuple[Any, ...]] = []
-        self.items = HeardItems()
+        self.items = DedupTable()
         self.epoch, self.standing = 0, Standing.NEVER
         self.told: list[Memory] = []
         self.runs: Counter[ItemId] = Counter()
@@ -148,7 +148,7 @@ class World:
         if self.standing is Standing.ALIVE:
             self.standing = Standing.DELETED
             if "remembers when deleted" not in self.rules:
-                self.items = HeardItems()
+                self.items = DedupTable()
 
     def forget(self) -> None:
         last = self.items.last(SENDER)
@@ -173,7 +173,7 @@ class World:
         code = self.source.choice((DONE, DONE, REFUSED))
         self.runs[item] += 1
         self.results[item] = code
-        self.items.remember(Heard(SENDER, item, code, b""))
+        self.items.remember(DedupEntry(SENDER, item, code, b""))
         if self.runs[item] > 1:
             raise Broken(f"{item} ran twice")
         if item != max(self.runs):
@@ -265,58 +265,60 @@ def test_without_a_rule_of_the_shards_something_breaks(rule: str) -> None:
 
 
 def repeats_run(patch: pytest.MonkeyPatch) -> None:
-    judge = HeardItems.judge
+    judge = DedupTable.judge
 
-    def judged(items: HeardItems, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> Verdict:
+    def judged(items: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> Verdict:
         verdict = judge(items, sender, item, fence, epoch, most)
         return Verdict.RUN if verdict is Verdict.REPEAT else verdict
 
-    patch.setattr(HeardItems, "judge", judged)
+    patch.setattr(DedupTable, "judge", judged)
 
 
 def fences_ignored(patch: pytest.MonkeyPatch) -> None:
-    judge = HeardItems.judge
+    judge = DedupTable.judge
 
-    def judged(items: HeardItems, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> Verdict:
+    def judged(items: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> Verdict:
         verdict = judge(items, sender, item, fence, epoch, most)
         return Verdict.RUN if verdict is Verdict.FENCED else verdict
 
-    patch.setattr(HeardItems, "judge", judged)
+    patch.setattr(DedupTable, "judge", judged)
 
 
 def forgets_not_counted(patch: pytest.MonkeyPatch) -> None:
-    forget = HeardItems.forget
+    forget = DedupTable.forget
 
-    def forgotten(items: HeardItems, concluded: Any) -> None:
+    def forgotten(items: DedupTable, concluded: Any) -> None:
         before = items.forgets
         forget(items, concluded)
         items.forgets = before
 
-    patch.setattr(HeardItems, "forget", forgotten)
+    patch.setattr(DedupTable, "forget", forgotten)
 
 
 def refusals_not_remembered(patch: pytest.MonkeyPatch) -> None:
-    remember = HeardItems.remember
-    patch.setattr(HeardItems, "remember", lambda items, one: remember(items, one) if one.code == DONE else None)
+    remember = DedupTable.remember
+    patch.setattr(DedupTable, "remember", lambda items, one: remember(items, one) if one.code == DONE else None)
 
 
 def fence_used_at_once(patch: pytest.MonkeyPatch) -> None:
-    told = Courier.told
+    told = DeliveryStateMachine.told
 
-    def used(courier: Courier, memory: Memory) -> Act:
-        act = told(courier, memory)
-        return courier.confirmed() if act is Act.CONFIRM else act
+    def used(machine: DeliveryStateMachine, memory: Memory) -> Act:
+        act = told(machine, memory)
+        return machine.confirmed() if act is Act.CONFIRM else act
 
-    patch.setattr(Courier, "told", used)
+    patch.setattr(DeliveryStateMachine, "told", used)
 
 
 def glance_believed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Courier, "glanced", Courier.told)
+    patch.setattr(DeliveryStateMachine, "glanced", DeliveryStateMachine.told)
 
 
 def sent_again_after_a_cut(patch: pytest.MonkeyPatch) -> None:
-    begin = Courier.begin
-    patch.setattr(Courier, "begin", lambda courier, item, cut, creates: begin(courier, item, cut=False, creates=creates))
+    begin = DeliveryStateMachine.begin
+    patch.setattr(
+        DeliveryStateMachine, "begin", lambda machine, item, cut, creates: begin(machine, item, cut=False, creates=creates)
+    )
 
 
 @pytest.mark.parametrize(

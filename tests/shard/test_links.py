@@ -1,4 +1,4 @@
-"""What the two sides of links keep in memory. How links work in a cluster is in tests/pump/clients/test_links.py."""
+"""What the two sides of links keep in memory. How links work in a cluster is in tests/core/clients/test_links.py."""
 
 from __future__ import annotations
 

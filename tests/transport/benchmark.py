@@ -21,8 +21,8 @@ import grpc
 import grpc.aio
 import uvloop
 
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 from cluster.transport.tcp import TcpPeerTransport
 
 HOST: Final = "127.0.0.1"

@@ -7,11 +7,11 @@ import random
 from collections.abc import Callable, Sized
 
 from cluster.cli.ports import choose_ports
+from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
+from cluster.transport.authentication import PeerAuthenticator
 from cluster.transport.delayed_links import DelayedLinks
 from cluster.transport.peer import LaneBounds
-from cluster.transport.proof import PeerProof
 from cluster.transport.tcp import TcpPeerTransport
 from cluster.transport.tcp_inbound import OnIntroduction
 from tests.listening import TIMEOUT_S
@@ -76,7 +76,7 @@ class Peer:
         port: int = 0,
         cluster_id: str = CLUSTER,
         bounds: LaneBounds | None = None,
-        proof: PeerProof | None = None,
+        proof: PeerAuthenticator | None = None,
         on_introduction: OnIntroduction | None = None,
         process: str = "",
         delayed_links: DelayedLinks | None = None,

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cluster.ids import NodeId
 from cluster.security.certificates import Certificate, CertificateAuthority, key_fingerprint
 from cluster.security.tls import PeerContexts, newcomer_context, peer_contexts
-from cluster.transport.proof import PeerProof
+from cluster.transport.authentication import PeerAuthenticator
 from tests.transport.recorder import CLUSTER
 
 AUTHORITY = CertificateAuthority.create()
@@ -42,9 +42,9 @@ def contexts(own: Certificate) -> PeerContexts:
     return peer_contexts(own, AUTHORITY.certificate_pem)
 
 
-def proof(name: str) -> PeerProof:
+def proof(name: str) -> PeerAuthenticator:
     """What the node with this name proves itself with."""
-    return PeerProof(contexts(certificate(name)), CLUSTER, registered_key)
+    return PeerAuthenticator(contexts(certificate(name)), CLUSTER, registered_key)
 
 
 def without_certificate() -> ssl.SSLContext:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from cluster.pump.lanes import Lane
+from cluster.core.lanes import Lane
 from cluster.transport.delayed_links import NOTHING_PASSES, DelayedLinks
 from tests.transport.recorder import Peer, join
 

@@ -11,9 +11,9 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from cluster.core.lanes import Lane
 from cluster.errors import Unavailable
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 from cluster.security.certificates import Proof
 from cluster.transport.introduction import Introduced, introduce
 from cluster.transport.peer import Refusal
@@ -64,7 +64,7 @@ async def test_an_introduction_is_answered_whole_and_nothing_is_said_to_peers() 
     async with member() as n1:
         answer, took_ms = await introduce(HOST, n1.transport.port, NEWCOMER)
         assert n1.asked == [NEWCOMER]
-        assert (answer.cluster_id, len(answer.decisions), answer.failure) == (CLUSTER, 3_000_000, None)
+        assert (answer.cluster_id, len(answer.metadata), answer.failure) == (CLUSTER, 3_000_000, None)
         assert took_ms > 0
         assert not n1.transport.counters.refusals
 

@@ -148,7 +148,7 @@ class FirstIntroduced(msgspec.Struct, frozen=True, array_like=True):
     """`Introduced` as release 0.1 reads it."""
 
     cluster_id: str
-    decisions: bytes
+    metadata: bytes
     wall_ms: int
     release: str
     failure: object = None

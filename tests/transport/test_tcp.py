@@ -15,10 +15,11 @@ from typing import Any
 
 import pytest
 
+from cluster.core.lanes import Lane
 from cluster.errors import TooLarge
 from cluster.ids import NodeId
-from cluster.pump.lanes import Lane
 from cluster.transport import tcp_outbound
+from cluster.transport.authentication import PeerAuthenticator
 from cluster.transport.compression import BYTES_MIN
 from cluster.transport.peer import FRAME_BYTES_MAX, LaneBounds, Refusal
 from cluster.transport.peer_wire import (
@@ -30,7 +31,6 @@ from cluster.transport.peer_wire import (
     encode_opening,
     frame_header,
 )
-from cluster.transport.proof import PeerProof
 from cluster.transport.tcp_inbound import Inbound
 from cluster.transport.tcp_outbound import RETRY_FIRST_MS, RETRY_MAX_MS, STABLE_AFTER_MS, Backoff
 from tests.listening import TIMEOUT_S
@@ -97,7 +97,9 @@ plain_and_tls = pytest.mark.parametrize("prove", [lambda name: None, proof], ids
 
 
 @plain_and_tls
-async def test_another_thread_can_send_while_the_event_loop_is_blocked(prove: Callable[[str], PeerProof | None]) -> None:
+async def test_another_thread_can_send_while_the_event_loop_is_blocked(
+    prove: Callable[[str], PeerAuthenticator | None],
+) -> None:
     """The kernel has the frame before the loop runs again: a peer in another process gets it meanwhile."""
     async with Peer("n1", proof=prove("n1")) as n1, Peer("n2", proof=prove("n2")) as n2:
         await join(n1, n2)
@@ -113,7 +115,7 @@ async def test_another_thread_can_send_while_the_event_loop_is_blocked(prove: Ca
 @plain_and_tls
 @pytest.mark.parametrize("end", [Inbound.abort, Inbound.give_up], ids=["reset", "closed"])
 async def test_another_thread_can_be_the_first_to_notice_that_a_connection_ended(
-    prove: Callable[[str], PeerProof | None], end: Callable[[Inbound], None]
+    prove: Callable[[str], PeerAuthenticator | None], end: Callable[[Inbound], None]
 ) -> None:
     async with Peer("n1", proof=prove("n1")) as n1, Peer("n2", proof=prove("n2")) as n2:
         await join(n1, n2)
@@ -128,7 +130,9 @@ async def test_another_thread_can_be_the_first_to_notice_that_a_connection_ended
 
 
 @plain_and_tls
-async def test_another_thread_can_leave_a_part_of_a_frame_to_the_event_loop(prove: Callable[[str], PeerProof | None]) -> None:
+async def test_another_thread_can_leave_a_part_of_a_frame_to_the_event_loop(
+    prove: Callable[[str], PeerAuthenticator | None],
+) -> None:
     async with Peer("n1", proof=prove("n1")) as n1, Peer("n2", proof=prove("n2")) as n2:
         await join(n1, n2)
         frame, sent = random.Random(1).randbytes(1 << 20), 0

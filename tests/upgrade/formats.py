@@ -24,15 +24,15 @@ _SINCE_3: Mapping[str, str] = {
     "Partial.interval_end": "0.3.0: likewise",
     "SnapshotChunk.doubted": "0.3.0: older releases do not look at it, and go by the doubt of the last sender",
     "Partial.doubted": "0.3.0: likewise",
-    "Heir.whole_through": "0.3.0: older releases do not look at it, and delete the history that the new shard does not inherit",
+    "SplitChild.whole_through": "0.3.0: older releases ignore it, and delete the history that the new shard does not inherit",
     "SHARD_CUT": "0.3.0: older releases do not look at it, and go by their settings",
     "LogShortItem.entry_term": "0.3.0: older releases only compare the lengths of logs",
     "HistoryChunk.later": "0.3.0: older releases do not say it, and take it for a refusal",
-    "Decisions.protocol": "0.3.0: left out until a role of a delegate is granted; after that, older releases are refused",
-    "Decisions.removed_authorities": "0.3.0: likewise, until an authority is removed",
-    "Decisions.wasm_only": "0.3.0: likewise, until a space takes no more Python",
-    "Decisions.logins": "0.3.0: likewise, until pages can log in at an issuer",
-    "Decisions.origins": "0.3.0: likewise, until a cluster with large files is restored from its archive",
+    "ClusterMetadata.protocol": "0.3.0: left out until a role of a delegate is granted; after that, older releases are refused",
+    "ClusterMetadata.removed_authorities": "0.3.0: likewise, until an authority is removed",
+    "ClusterMetadata.wasm_only": "0.3.0: likewise, until a space takes no more Python",
+    "ClusterMetadata.logins": "0.3.0: likewise, until pages can log in at an issuer",
+    "ClusterMetadata.origins": "0.3.0: likewise, until a cluster with large files is restored from its archive",
     "AddIssuer.client_id": "0.3.0: left out until it is used; after that, older releases are refused",
     "AddIssuer.reach": "0.3.0: likewise",
     "Invite.cluster_ms": "0.3.0: sent only while all nodes know it; after that, older releases are refused",
@@ -82,13 +82,13 @@ _SINCE_4 = {
     "Held.halted_at": "0.4.0: likewise",
     **dict.fromkeys(("reserve aside", "agreed plan"), "0.4.0: older releases neither read nor write them"),
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
-    **dict.fromkeys(("AbortQuery", "AbortReply", "Record.aborted_ms"), "0.4.0: only with log semantics 4"),
+    **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),
     "stuck read": "0.4.0: older releases neither read nor write it",
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
     "heal order": "0.4.0: likewise",
-    "Record.healed": "0.4.0: left out until the document has run such a command",
+    "DocumentCheckpoint.healed": "0.4.0: left out until the document has run such a command",
     "Divergence.next_epoch": "0.4.0: older releases do not look at it, and raise no epoch",
     "VerdictItem.later_history": "0.4.0: older releases do not look at it, and take over the history of one epoch",
     "divergence reports": "0.4.0: older releases neither read nor write them, and forget reports when they restart",
@@ -98,20 +98,24 @@ _SINCE_4 = {
         "0.4.0: likewise",
     ),
     **dict.fromkeys(("Archived.gap", "Archived.logs_dropped", "Archived.foreign", "Archived.days"), "0.4.0: likewise"),
-    "Decisions.next_shard": "0.4.0: left out until the system shard is recovered; after that, older releases are refused",
+    "ClusterMetadata.next_shard": "0.4.0: left out until the system shard is recovered; after that, older releases are refused",
     "Recover.next_shard": "0.4.0: sent only while all surviving nodes know it; after that, older releases are refused",
     "Recover.version": "0.4.0: likewise",
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
-        "Decisions.access": "0.2.0: left out while it is empty; after that, replicas of the system document on 0.1.0 differ",
-        "Decisions.bundle_format": "0.2.0: left out while all code has format 1; after that, 0.1.0 is refused",
-        "Decisions.held_alarms": "0.2.0: left out unless the cluster was restored from an archive, which 0.1.0 cannot join",
-        "Decisions.balances": "0.2.0: left out while no space has one; after that, 0.1.0 is refused",
+        "ClusterMetadata.access": (
+            "0.2.0: left out while it is empty; after that, replicas of the system document on 0.1.0 differ"
+        ),
+        "ClusterMetadata.bundle_format": "0.2.0: left out while all code has format 1; after that, 0.1.0 is refused",
+        "ClusterMetadata.held_alarms": (
+            "0.2.0: left out unless the cluster was restored from an archive, which 0.1.0 cannot join"
+        ),
+        "ClusterMetadata.balances": "0.2.0: left out while no space has one; after that, 0.1.0 is refused",
         "HistoryChunk.last": "0.2.0: 0.1.0 does not look at it, and sends none",
         "HistoryChunk.end": "0.2.0: likewise",
-        "Decisions.settings": "0.2.0: left out while no space has some; after that, 0.1.0 is refused",
+        "ClusterMetadata.settings": "0.2.0: left out while no space has some; after that, 0.1.0 is refused",
         "Entry.limits": "0.2.0: empty while no space has settings; after that, 0.1.0 is refused",
         "HistoryRow.limits": "0.2.0: likewise",
         "Introduction.key": "0.2.0: empty in a plain cluster; a secure one refuses 0.1.0",
@@ -130,7 +134,7 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         "StoredTable.keys": "0.2.0: left out until entries have semantics 2, which 0.1.0 refuses",
         "command join": "0.2.0: sent only when a node has a key or an address for clients, or uses an invitation",
         "command access": "0.2.0: sent only when an operator asks for it",
-        "Decisions.parts": "0.2.0: left out until code of format 2 comes in parts; after that, 0.1.0 is refused",
+        "ClusterMetadata.parts": "0.2.0: left out until code of format 2 comes in parts; after that, 0.1.0 is refused",
         "command part": "0.2.0: sent only for code of format 2, while all nodes know it; after that, 0.1.0 is refused",
         "command deploy_parts": "0.2.0: likewise",
         "command fund": "0.2.0: sent only when an operator pays for a space, after code of format 2 was deployed",
@@ -149,17 +153,17 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         "Kind.ERASE": "0.2.0: 0.1.0 answers that it knows no such operation",
         "CommandKind.SHELVE": "0.2.0: only when entries have semantics 2, which 0.1.0 refuses",
         "CommandKind.UNSHELVE": "0.2.0: likewise",
-        "Record.pack": "0.2.0: likewise; only stubs have it, which are of format 2",
-        "Record.last_row": "0.2.0: likewise",
+        "DocumentCheckpoint.pack": "0.2.0: likewise; only stubs have it, which are of format 2",
+        "DocumentCheckpoint.last_row": "0.2.0: likewise",
         "*shelving order": "0.2.0: likewise",
         "item *": "0.2.0: likewise",
         "erasure *": "0.2.0: as CommandKind.ERASE",
         "Kind.ADD": "0.2.0: a node sends it to nobody",
         "sum *": "0.2.0: only after the first code of format 2 was deployed, which refuses 0.1.0",
-        "Record.heard": "0.2.0: left out until other documents have sent it something",
-        "Record.forgets": "0.2.0: likewise",
-        "Record.parting": "0.2.0: left out unless it was deleted while something that it had sent was on its way",
-        "Record.shown": "0.2.0: left out unless the document's code has aggregates, which is code of format 2, too",
+        "DocumentCheckpoint.heard": "0.2.0: left out until other documents have sent it something",
+        "DocumentCheckpoint.forgets": "0.2.0: likewise",
+        "DocumentCheckpoint.parting": "0.2.0: left out unless it was deleted while something that it had sent was on its way",
+        "DocumentCheckpoint.shown": "0.2.0: left out unless the document's code has aggregates, which is code of format 2, too",
         "Kind.QUERY": "0.2.0: likewise; 0.1.0 answers that it knows no such operation",
         "aggregate *": "0.2.0: the answer to that, and which page of an index is asked for",
         "secure *": "0.2.0: only secure clusters have them, and those refuse 0.1.0",
@@ -195,8 +199,21 @@ WIDENED: Mapping[str, Mapping[str, tuple[str, str]]] = {
 shard, and older releases are refused from then on. The same holds after a recovery that names no lost node.
 """
 
+_RENAMED_SINCE_3: Mapping[str, str] = {
+    "ClusterMetadata": "Decisions",
+    "DedupEntry": "Heard",
+    "DocumentCheckpoint": "Record",
+    "Introduced.metadata": "decisions",
+    "LogCommand": "Command",
+    "MetadataReply": "DecisionsReply",
+    "MetadataReply.metadata": "decisions",
+    "MetadataRequest": "DecisionsRequest",
+    "SplitChild": "Heir",
+}
+
 RENAMED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
+        **_RENAMED_SINCE_3,
         "RequestVote": "VoteRequest",
         "RequestVoteReply": "VoteReply",
         "AppendEntries": "Append",
@@ -206,7 +223,8 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
         "HeartbeatReply.store_id": "store",
         "Fenced.known_store_id": "known_store",
     },
-    "0.2.0": {"Grant.scope": "space"},
+    "0.2.0": {**_RENAMED_SINCE_3, "Grant.scope": "space"},
+    "0.3.0": _RENAMED_SINCE_3,
 }
 """Names are not in the bytes, so they may change. The names that a release had, by today's names."""
 
@@ -226,9 +244,9 @@ INTERNAL: Mapping[str, str] = {
     "cluster.http2": "inside one process; HTTP/2 has its own standard",
     "cluster.node.issuer_keys": "OpenID Connect, which has its own standard",
     "cluster.placement": "plans inside one process",
-    "cluster.pump.clients.adding": "an operation that does not leave the node",
-    "cluster.pump.clients.listings": "the pump's view of a page",
-    "cluster.pump.outbox": "what one turn sends, inside one process",
+    "cluster.core.clients.tallies": "an operation that does not leave the node",
+    "cluster.core.clients.listings": "the pump's view of a page",
+    "cluster.core.outbox": "what one turn sends, inside one process",
     "cluster.raft.effects": "what the core asks of its owner, inside one process",
     "cluster.raft.events": "what the owner tells the core, inside one process",
     "cluster.replay.file": "the part of an exported history that is checked",
@@ -239,10 +257,10 @@ INTERNAL: Mapping[str, str] = {
     "cluster.session.operations:Counted": "an answer between a node's pump and its gateway",
     "cluster.session.operations:Found": "likewise",
     "cluster.shard.apply.task": "work inside one process",
-    "cluster.shard.messages.turn": "what one turn does, inside one process",
+    "cluster.shard.messages.ready": "what one turn does, inside one process",
     "cluster.shard.model.causes:_EntryCauses": "the end of an entry",
     "cluster.shard.model.document:Ran": "work inside one process",
-    "cluster.shard.model.document:RecordHead": "the beginning of a record",
+    "cluster.shard.model.document:CheckpointHead": "the beginning of a record",
     "cluster.shard.model.entries:_EntryTime": "the beginning of an entry",
     "cluster.shard.model.entries:_RowPlace": "the beginning of a history row",
     "cluster.shard.model.traces": "what a node notes of traces, inside one process",
@@ -258,7 +276,7 @@ INTERNAL: Mapping[str, str] = {
 
 ENUMERATIONS = (
     "cluster.documents.runtime:Code",
-    "cluster.pump.lanes:Lane",
+    "cluster.core.lanes:Lane",
     "cluster.session.operations:Consistency",
     "cluster.session.operations:Kind",
     "cluster.shard.model.entries:CommandKind",
@@ -276,12 +294,12 @@ EARLIER_PLACES = {
     "cluster.node.membership.data_directory": "cluster.node.directory",
     "cluster.node.membership.data_directory:DirectoryIdentity": "cluster.node.directory:Remembered",
     "cluster.node.membership.data_directory:_store_directory_identity": "cluster.node.directory:_remember",
-    "cluster.pump.node_metadata": "cluster.pump.facts",
-    "cluster.pump.snapshot.sender": "cluster.pump.snapshot_sending",
+    "cluster.core.node_metadata": "cluster.core.facts",
+    "cluster.core.snapshot.sender": "cluster.core.snapshot_sending",
     "cluster.shard.apply.forks": "cluster.shard.forking",
     "cluster.shard.apply.thaws": "cluster.shard.thawing",
     "cluster.shard.apply.upgrades": "cluster.shard.upgrades",
-    "cluster.shard.messages.turn": "cluster.shard.turn",
+    "cluster.shard.messages.ready": "cluster.shard.turn",
     "cluster.shard.model.directory": "cluster.shard.directory",
     "cluster.shard.model.document": "cluster.shard.document",
     "cluster.shard.model.entries": "cluster.shard.commands",
@@ -379,7 +397,7 @@ CHECKED: Mapping[str, Callable[[int], Mapping[str, Any]]] = {
     "Division": lambda number: {"semantics": LOG.written},
     "Entry": lambda number: {"semantics": LOG.written},
     "IsolatingEntry": lambda number: {"semantics": LOG.written},
-    "Record": lambda number: {"format": RECORD.written},
+    "DocumentCheckpoint": lambda number: {"format": RECORD.written},
     "SplitEntry": lambda number: {"semantics": LOG.written},
     "_Wire": lambda number: {"format": BUNDLE.written},
 }
@@ -397,7 +415,7 @@ def _json(name: str, family: Family, kind: Any) -> Format:
 
 
 def _frames(lane: str, kind: str) -> Format:
-    pack, unpack = at(f"cluster.pump.frames:pack_{lane}"), at(f"cluster.pump.frames:unpack_{lane}")
+    pack, unpack = at(f"cluster.core.frames:pack_{lane}"), at(f"cluster.core.frames:unpack_{lane}")
 
     def write(item: Any) -> bytes:
         packed = pack([item])
@@ -523,7 +541,7 @@ def _aggregates() -> Iterator[Format]:
         yield _json("aggregate page", PEER, at("cluster.documents.views.indexes:Question"))
         yield _json("aggregate cursor", PEER, at("cluster.shard.reads.changes:Cursor"))
         yield _json("aggregate changes", PEER, at("cluster.shard.reads.changes:NextChanges"))
-        yield _packed("aggregate token", PEER, "cluster.pump.clients.feeds:Token")
+        yield _packed("aggregate token", PEER, "cluster.core.clients.feeds:Token")
     except KeyError:
         return  # 0.1.0 had no aggregates
 
@@ -549,8 +567,8 @@ def _isolations(entries: str) -> Iterator[Format]:
 def _recoveries() -> Iterator[Format]:
     """What a node stores during a recovery; not in releases before 0.4."""
     with suppress(AttributeError, ImportError, KeyError):
-        yield _packed("reserve aside", STORE, "cluster.pump.node_metadata:Aside")
-        yield _packed("agreed plan", STORE, "cluster.pump.node_metadata:Agreed")
+        yield _packed("reserve aside", STORE, "cluster.core.node_metadata:Aside")
+        yield _packed("agreed plan", STORE, "cluster.core.node_metadata:Agreed")
 
 
 def _archive() -> Iterator[Format]:
@@ -618,13 +636,13 @@ def _secure() -> Iterator[Format]:
 def formats() -> list[Format]:
     """All of them."""
     entries, configuration = "cluster.shard.model.entries", "cluster.raft.configuration"
-    decisions = at("cluster.shard.model.directory:Decisions")
+    metadata = at("cluster.shard.model.directory:ClusterMetadata")
     return [
-        _frames("liveness", "cluster.pump.liveness:LivenessMessage"),
-        _frames("raft", "cluster.shard.messages.turn:RaftLaneItem"),
-        _frames("bulk", "cluster.shard.messages.turn:BulkLaneItem"),
+        _frames("liveness", "cluster.core.liveness:LivenessMessage"),
+        _frames("raft", "cluster.shard.messages.ready:RaftLaneItem"),
+        _frames("bulk", "cluster.shard.messages.ready:BulkLaneItem"),
         *_handshake(),
-        _packed("snapshot end", PEER, "cluster.pump.snapshot.sender:SnapshotEnd"),
+        _packed("snapshot end", PEER, "cluster.core.snapshot.sender:SnapshotEnd"),
         _json("work order", PEER, at("cluster.shard.proposals.asks:WorkOrder")),
         _json("work handed out", PEER, at("cluster.shard.proposals.asks:WorkHandedOut")),
         _json("page", PEER, at("cluster.gateway.codec:Page")),
@@ -664,20 +682,20 @@ def formats() -> list[Format]:
         *_isolations(entries),
         *_recoveries(),
         _packed("node identity", STORE, "cluster.storage.format:NodeIdentity"),
-        _packed("held replica", STORE, "cluster.pump.node_metadata:Held"),
+        _packed("held replica", STORE, "cluster.core.node_metadata:Held"),
         Format(
             "decisions",
             STORE,
-            decisions,
-            decisions.encode if hasattr(decisions, "encode") else msgspec.msgpack.encode,
-            lambda data: msgspec.msgpack.decode(data, type=decisions),
+            metadata,
+            metadata.encode if hasattr(metadata, "encode") else msgspec.msgpack.encode,
+            lambda data: msgspec.msgpack.decode(data, type=metadata),
         ),
         _packed("shard map", STORE, "cluster.shardmap.map:MapState"),
         _packed("shard metadata", STORE, "cluster.shard.persistence.snapshot:ShardMetadata"),
         _packed("partial snapshot", STORE, "cluster.shard.persistence.snapshot:Partial"),
         _packed("lacking history", STORE, "cluster.shard.persistence.snapshot:Lacking"),
-        _packed("heir of a split", STORE, "cluster.shard.persistence.split_data:Heir"),
-        _packed("document", RECORD, "cluster.shard.model.document:Record"),
+        _packed("heir of a split", STORE, "cluster.shard.persistence.split_data:SplitChild"),
+        _packed("document", RECORD, "cluster.shard.model.document:DocumentCheckpoint"),
         _packed("bundle", BUNDLE, "cluster.documents.deploy.bundle:_Wire"),
         *_archive(),
         *_archived_files(),

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cluster.gateway import Gateway
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.web.development_node import DevelopmentNode
 from cluster.web.live_backend import DevelopmentBackend
 from tests.gateway.serving import eventually
@@ -39,10 +39,10 @@ async def three_gateways(folder: Path, dead: set[str]) -> AsyncIterator[tuple[li
     backend = DevelopmentBackend(node, lambda: None)
     addresses: list[str] = []
 
-    def told() -> Surroundings:
-        return Surroundings("c1", [address for address in addresses if address not in dead], addresses)
+    def told() -> Dependencies:
+        return Dependencies("c1", [address for address in addresses if address not in dead], addresses)
 
-    gateways = [Gateway(backend, surroundings=told) for _ in range(3)]
+    gateways = [Gateway(backend, dependencies=told) for _ in range(3)]
     addresses += [f"127.0.0.1:{await gateway.start()}" for gateway in gateways]
     try:
         yield gateways, addresses

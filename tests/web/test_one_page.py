@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from cluster.access import REVOKED_AHEAD_S, Access, Authority, Issuer, Login, Revocation
 from cluster.gateway import Gateway
 from cluster.gateway.logins import providers
-from cluster.gateway.session import Surroundings
+from cluster.gateway.session import Dependencies
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.security.issuers import IssuedTokens
 from cluster.security.key_sets import read_key_set
@@ -87,7 +87,7 @@ async def development_behind_vite() -> AsyncIterator[Place]:
 @asynccontextmanager
 async def plain() -> AsyncIterator[Place]:
     """A plain cluster. The page is for everybody, and asks for a name. Any will do, also one without an authority."""
-    gateway = Gateway(clicks(), surroundings=lambda: Surroundings(has_page=lambda space: True))
+    gateway = Gateway(clicks(), dependencies=lambda: Dependencies(has_page=lambda space: True))
     port = await gateway.start()
 
     async def named(page: Tab) -> None:
@@ -107,8 +107,8 @@ async def secure(
     """A secure cluster, by its port. revoked: may grow."""
     verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER, IssuedTokens(Keys()))
     identity = TokenIdentity(verifier, lambda: replace(access, revocations=tuple(revoked)), signer=SIGNER)
-    around = Surroundings(logins=providers(access, logins), has_page=lambda space: True)
-    own = {"identity": identity, "access": lambda: access, "surroundings": lambda: around}
+    around = Dependencies(logins=providers(access, logins), has_page=lambda space: True)
+    own = {"identity": identity, "access": lambda: access, "dependencies": lambda: around}
     async with serving_securely(clicks(), clock_ms=lambda: time.time_ns() // 1_000_000, **own, **options) as caller:
         yield caller.port
 

@@ -128,8 +128,8 @@ async def test_a_clock_that_is_ahead_is_named_as_the_reason_for_giving_up() -> N
         return "paid"
 
     deadline = datetime(2030, 1, 1, tzinfo=UTC)
-    desk = Mock(
+    backend = Mock(
         refuse=AsyncMock(return_value=None), ledger=Ledger(), now=lambda: deadline + timedelta(minutes=1), draw=lambda: 0.5
     )
-    await attempt([charge], Question(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), desk)
-    assert "had ended 60 s before. Is the clock of this machine ahead?" in desk.told.call_args.args[0]
+    await attempt([charge], Question(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), backend)
+    assert "had ended 60 s before. Is the clock of this machine ahead?" in backend.told.call_args.args[0]

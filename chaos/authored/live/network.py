@@ -186,15 +186,15 @@ class Network:
             to_reader, to_writer = await asyncio.open_connection(HOST, port)
             connection.writers.append(to_writer)
             to_writer.write(opening)
-            pumps = [self._pump(reader, to_writer, there), self._pump(to_reader, writer, back)]
-            await first_of(pumps)
+            cores = [self._core(reader, to_writer, there), self._core(to_reader, writer, back)]
+            await first_of(cores)
         except (OSError, EOFError, msgspec.DecodeError):
             pass  # one end is gone, or it is no node
         finally:
             for each in connection.writers:
                 each.close()
 
-    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: Way) -> None:
+    async def _core(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: Way) -> None:
         """Pass on what comes until the sender closes its end, which passes the link too."""
         waiting: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_MAX)
 

@@ -18,8 +18,8 @@ from cluster.archive.objects import ObjectGone
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.restore.catalog import Archive
-from cluster.restore.past import Past
 from cluster.restore.restore import Plan, draft_restore
+from cluster.restore.restore_source import RestoreSource
 from cluster.shard.model.entries import SPLIT_MARK
 from cluster.shardmap.hashing import key_hash
 
@@ -99,15 +99,15 @@ def _latest(bucket: Bucket, cluster: str, without: str = "") -> Plan | None:
         return None
 
 
-def _past_of(plan: Plan, key: str) -> Past:
+def _past_of(plan: Plan, key: str) -> RestoreSource:
     return next(plan.pasts[each.shard] for each in plan.others if each.start <= key_hash(SPACE, key) < each.end)
 
 
-def _end(past: Past) -> int:
+def _end(past: RestoreSource) -> int:
     """The last entry that objects supply. The checker does not rely on where the past says that it ends."""
     return max([0 if past.base is None else past.base.end.through, *[each.last for each in past.entries]])
 
 
-def _has(past: Past, command: Acknowledged) -> bool:
+def _has(past: RestoreSource, command: Acknowledged) -> bool:
     line, index = command.logged
     return index <= _end(past) and past.lineage.until(index).line == line

@@ -19,7 +19,7 @@ from chaos.sim.disasters.traffic import CLIENT, SPACE, number_of
 from cluster.ids import LogIndex, NodeId, Principal, ShardId
 from cluster.session.operations import Reply
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shardmap.hashing import Interval, key_hash
 
@@ -82,14 +82,14 @@ class Journals(Checker):
 
     # -- replicas ----------------------------------------------------------------------------------------------------
 
-    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: Command) -> None:
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if number := number_of(command):
-            self._entries[number] = index, node.pump.replicas[ShardId(shard)].raft.term_of(LogIndex(index))
+            self._entries[number] = index, node.core.replicas[ShardId(shard)].raft.term_of(LogIndex(index))
             self._began_ms.setdefault(number, self.world.now_ms)
 
     def applied(self, node: SimulatedNode) -> None:
         """Any replica answers reads that need not be linearizable, so every state counts as served."""
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             progress = node.lives, replica.applied
             if self._looked_at.get((node.name, shard)) != progress and replica.health.may_read and replica.is_member:
                 self._looked_at[node.name, shard] = progress

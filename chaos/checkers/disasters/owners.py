@@ -25,8 +25,8 @@ class Owners(Checker):
         self._starts: dict[tuple[bytes, ShardId], int] = {}
 
     def applied(self, node: SimulatedNode) -> None:
-        cluster = node.pump.directory.cluster_id
-        for shard, replica in node.pump.replicas.items():
+        cluster = node.core.directory.cluster_id
+        for shard, replica in node.core.replicas.items():
             start = self._starts.setdefault((cluster, shard), replica.shard.start)
             if start != replica.shard.start:
                 raise Violation("meanings", f"shard {shard} began at {start:08x}, and now begins at {replica.shard.start:08x}")
@@ -45,9 +45,9 @@ class Owners(Checker):
         if [start for (start, _), _ in served] + [HASH_SPACE] != [0] + [end for (_, end), _ in served]:
             return Violation("owners", f"the ranges of the leaders overlap or have a hole: {shown}")
         for node in self._running():
-            if [((each.start, each.end), each.shard) for each in node.pump.router.map.shards[1:]] != served:
+            if [((each.start, each.end), each.shard) for each in node.core.router.map.shards[1:]] != served:
                 return Violation(
-                    "owners", f"the leaders serve {shown}, and {node.name} has the map {node.pump.router.map.shards}"
+                    "owners", f"the leaders serve {shown}, and {node.name} has the map {node.core.router.map.shards}"
                 )
         return None
 
@@ -58,6 +58,6 @@ class Owners(Checker):
         return sorted(
             (replica.cache.interval, shard)
             for node in self._running()
-            for shard, replica in node.pump.replicas.items()
+            for shard, replica in node.core.replicas.items()
             if shard != SYSTEM_SHARD and replica.serves
         )

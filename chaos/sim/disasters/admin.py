@@ -22,7 +22,7 @@ from cluster.node.call_times import CallTimes
 from cluster.node.code_analysis import CodeAnalysis
 from cluster.overview.calls import Place, Way
 from cluster.session.operations import Operation, Reply
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class SimulatedAdmin:
     def __init__(self, world: DisasterWorld, node: SimulatedNode, membership: SimulatedMembership) -> None:
         self._world = world
         self._node = node
-        self.pump = node.pump
+        self.core = node.core
         self.turns = 0
         self.sync_times = CallTimes()
         self.on_control: Callable[[StreamKey, Operation], None]
@@ -49,7 +49,7 @@ class SimulatedAdmin:
         self.loop.handled = (ClusterError,)
         self.service = AdminService(
             AdminContext(
-                cluster_id=node.pump.directory.cluster_id.hex(),
+                cluster_id=node.core.directory.cluster_id.hex(),
                 loop=self,
                 code=cast(CodeAnalysis, None),  # only deployments use it, and they go to the system document directly
                 engine=node.disk,
@@ -60,8 +60,8 @@ class SimulatedAdmin:
                 ask_node=lambda operation, timeout_ms, other: membership.ask(operation, timeout_ms, node=other),
                 leaders=LeaderCalls(self, membership.ask),
                 handler_failures=(),
-                versions=lambda: dict.fromkeys(sorted(node.pump.connected), PROTOCOL_VERSION_MAX),
-                read_archive=self._read_archive if node.pump.archiver is not None else None,
+                versions=lambda: dict.fromkeys(sorted(node.core.connected), PROTOCOL_VERSION_MAX),
+                read_archive=self._read_archive if node.core.archiver is not None else None,
                 monotonic_ms=lambda: node.clock_ms,
                 wall_ms=lambda: node.wall_ms,
                 started_ms=node.clock_ms,
@@ -71,14 +71,14 @@ class SimulatedAdmin:
     def turned(self) -> None:
         """Called after each turn."""
         self.turns += 1
-        for stream, operation in self.pump.control.take() if self.pump.control else ():
+        for stream, operation in self.core.control.take() if self.core.control else ():
             self.loop.call_soon(self.on_control, stream, operation)
 
     def wake(self) -> None:
         self._node.wake()
 
     def answer_control(self, stream: StreamKey, reply: Reply) -> None:
-        self.pump.control.answer(stream, reply)
+        self.core.control.answer(stream, reply)
         self.wake()
 
     def run_long(self, work: Callable[[], Result]) -> Result:

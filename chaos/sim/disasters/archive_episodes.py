@@ -21,13 +21,13 @@ from cluster.archive.files import parse_file_name
 from cluster.archive.logs import encode_log
 from cluster.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
 from cluster.archive.packs import Pack, encode_pack
+from cluster.core.archiving.audit import LOGS_MAX
+from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import judged
-from cluster.pump.archiving.audit import LOGS_MAX
-from cluster.pump.archiving.known import KnownHistory
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
@@ -71,7 +71,7 @@ async def rollback_before_restart(stage: Stage) -> None:
     """The store loses its newest objects. The leader ships another one, and the nodes restart before their periodic check."""
     await stage.write()
     await stage.complete_archive()
-    archiver = (await stage.leader(FIRST)).pump.archiver
+    archiver = (await stage.leader(FIRST)).core.archiver
     assert archiver is not None, "the episode has an archive"
     due_ms = archiver.identity.deadline_ms
     await until(lambda: due_ms != archiver.identity.deadline_ms < math.inf)
@@ -308,7 +308,7 @@ async def abandoned_base_retained(stage: Stage) -> None:
     await stage.complete_archive()
     stage.postpone_rebuilds(N2, N3)
     await stage.halt(FIRST, [N2, N3])
-    archive, halted_at = world.stores.archive_of(world.machines.cluster), world.nodes[N2].pump.replicas[FIRST].next_index
+    archive, halted_at = world.stores.archive_of(world.machines.cluster), world.nodes[N2].core.replicas[FIRST].next_index
     while draft_restore(archive).pasts[FIRST].point < halted_at:
         await stage.write([KEY], times=4)
         await stage.ship()
@@ -331,11 +331,11 @@ async def line_without_base_retained(stage: Stage) -> None:
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
-    while not world.nodes[N1].pump.replicas[FIRST].raft.snapshot.index:
+    while not world.nodes[N1].core.replicas[FIRST].raft.snapshot.index:
         await stage.write([KEY], times=8)
         await stage.ship()
     stage.partition(N1)
-    archive, behind = world.stores.archive_of(world.machines.cluster), world.nodes[N1].pump.replicas[FIRST].raft.last_index
+    archive, behind = world.stores.archive_of(world.machines.cluster), world.nodes[N1].core.replicas[FIRST].raft.last_index
     while sum(base.name.point > behind for base in read_catalog(archive).lines[FIRST, 0].bases) < 2:
         await stage.write([KEY], times=4)
         await stage.ship()
@@ -377,7 +377,7 @@ async def restore_after_heal(stage: Stage) -> None:
     """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
     world = stage.world
     await _diverge(stage, N3, *world.names[len(world.first_names) :])
-    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].pump.divergences.reports.all()))
+    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].core.divergences.reports.all()))
     await stage.ship()
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
@@ -388,7 +388,7 @@ async def restore_after_heal(stage: Stage) -> None:
 async def outvoted_survivor(stage: Stage) -> None:
     """A replica is outvoted, and cut off before it is repaired. Then the majority is lost."""
     await _diverge(stage, N3)
-    leader = stage.world.nodes[N1].pump
+    leader = stage.world.nodes[N1].core
     while not leader.divergences.reports.all():  # noqa: ASYNC110
         await asyncio.sleep(INSTANT_S)
     await _leave_outvoted(stage)
@@ -397,7 +397,7 @@ async def outvoted_survivor(stage: Stage) -> None:
 async def uninformed_survivor(stage: Stage) -> None:
     """An outvoted replica refuses the heal, and gets no report of the divergence. Then the majority is lost."""
     await _diverge(stage, N3, informed=False)
-    leader = stage.world.nodes[N1].pump
+    leader = stage.world.nodes[N1].core
     await until(lambda: any(each.next_epoch for each in leader.divergences.reports.all()))
     await stage.write()
     await stage.ship()
@@ -461,8 +461,8 @@ def _run_retention_days_later(stage: Stage) -> None:
     for a loss.
     """
     world, store = stage.world, _store(stage)
-    pumps = [node.pump for node in world.machines.existing if node.up]
-    known = max([KnownHistory.of(pump.router.map.state, pump.directory.decisions) for pump in pumps])
+    cores = [node.core for node in world.machines.existing if node.up]
+    known = max([KnownHistory.of(core.router.map.state, core.directory.metadata) for core in cores])
     for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated and name.startswith(LOGS):
             cluster = world.machines.cluster.hex()

@@ -26,10 +26,10 @@ from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.store import ArchivePlan
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
 from cluster.placement.rules import PlacementRules
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.snapshot.sender import CHUNK_BYTES
 from cluster.shard.model.entries import COMMANDS_MAX
 
 ARCHIVED = 0.8
@@ -40,7 +40,7 @@ RUNAWAYS = 0.3
 """Share of the other seeds with a runaway command."""
 SOURCES_LOST = 0.3
 """Share of the majorities lost with an archive after which a source of the recovery is lost too."""
-ENTRY_BY_ENTRY = Bound("pump.archiving.logs", "READ_BYTES", 1)
+ENTRY_BY_ENTRY = Bound("core.archiving.logs", "READ_BYTES", 1)
 """Otherwise one object has a whole log of these runs, whatever its size is to be."""
 FAULTY = 0.4
 """Share of the other seeds that also have ordinary faults."""

@@ -24,9 +24,9 @@ from chaos.sim.disasters import (
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
 from cluster.archive.names import BASES
+from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.pump.archiving.config import ArchiveConfig
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.engine import Family
 
@@ -235,9 +235,9 @@ async def survivor_without_code(stage: Stage) -> None:
     stage.destroy(N2, N3)
     await stage.recover()
     survivor = stage.world.nodes[N1]
-    survivor.pump.save_records(SYSTEM_SHARD)  # a replay of the deployment would store the code again
+    survivor.core.save_records(SYSTEM_SHARD)  # a replay of the deployment would store the code again
     await stage.housekeep()
-    for code_hash in sorted(survivor.pump.directory.codes):
+    for code_hash in sorted(survivor.core.directory.codes):
         survivor.disk.flip_bit(Family.BUNDLES, stage.world.streams.named("rot/code"), [code_hash])
     stage.restart(N1)
     await stage.write()  # before new nodes get the code from the log

@@ -18,7 +18,7 @@ from cluster.shard.health import HealthEvent
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.pump.pump import Pump
+    from cluster.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
@@ -30,14 +30,14 @@ async def file_of_lost_log(stage: Stage) -> None:
     await _name_file(stage)
     stage.destroy(N2, N3)
 
-    def lose_log(pump: Pump, now_ms: float) -> None:
-        replica = pump.replicas[FIRST]
+    def lose_log(core: NodeCore, now_ms: float) -> None:
+        replica = core.replicas[FIRST]
         replica.health = replica.health.after(HealthEvent.LOG_LOST, "asked for by the simulation")
-        pump.replica_changed(replica, now_ms)
+        core.replica_changed(replica, now_ms)
 
     node = stage.world.nodes[N1]
     node.ask(lose_log)
-    await until(lambda: FIRST not in node.pump.replicas)
+    await until(lambda: FIRST not in node.core.replicas)
     await _wait_an_hour(stage)
 
 
@@ -52,7 +52,7 @@ async def file_after_loaded_base(stage: Stage) -> None:
     command = stage.world.loop.begin(stage.try_recovery(N2, N3))
 
     def is_loaded() -> bool:
-        return FIRST in node.pump.replicas and node.pump.replicas[FIRST].raft.configuration.loaded
+        return FIRST in node.core.replicas and node.core.replicas[FIRST].raft.configuration.loaded
 
     await until(lambda: command.done() or is_loaded(), every_s=0.001)
     command.cancel()
@@ -66,22 +66,22 @@ async def _name_file(stage: Stage) -> None:
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await hang_picture(stage)
     node = stage.world.nodes[N1]
-    await until(lambda: node.pump.directory.files.has(HASH) and node.pump.replicas[FIRST].stored.names_file(HASH))
+    await until(lambda: node.core.directory.files.has(HASH) and node.core.replicas[FIRST].stored.names_file(HASH))
     await stage.housekeep()
 
 
 async def _wait_an_hour(stage: Stage) -> None:
     """N1 looks at all of its files, as it does an hour after a replica has stopped. The upload's promise has long ended."""
 
-    def look(pump: Pump, now_ms: float) -> None:
-        files = pump.directory.files
+    def look(core: NodeCore, now_ms: float) -> None:
+        files = core.directory.files
         for hold in list(files.holds.values()):
-            files.release(hold, pump._turn.batch, doubted=False)
+            files.release(hold, core._turn.batch, doubted=False)
         files.replica_left, files.has_news = False, True
-        pump._files.keeping._all_ms = pump._files.keeping._spared_ms = now_ms
+        core._files.reconciler._all_ms = core._files.reconciler._spared_ms = now_ms
 
     node = stage.world.nodes[N1]
     node.ask(look)
     await asyncio.sleep(LOOK_S)
-    if not node.pump.directory.files.has(HASH):
+    if not node.core.directory.files.has(HASH):
         raise Violation("losses", "a survivor has erased a large file that its documents need after the recovery")

@@ -74,7 +74,7 @@ async def leader_with_own_archive(stage: Stage) -> None:
         await stage.elect(FIRST, N1)
         await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
         await stage.housekeep()
-    replica = stage.world.nodes[N2].pump.replicas[FIRST]
+    replica = stage.world.nodes[N2].core.replicas[FIRST]
     needed = packs_of([body for _, body in replica.stored.read(replica.cache.generation, b"", 1 << 30)])
     if hidden := needed.intersection(path.partition("/")[2] for path in own):
         raise Violation("losses", f"{N2} has replaced a document by a stub, and only the store of {N1} has {min(hidden)}")

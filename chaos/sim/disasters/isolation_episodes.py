@@ -27,7 +27,7 @@ FIRST = ShardId(1)
 async def overruled_survivor(stage: Stage) -> None:
     """The only survivor ran a command, and was cut off before the others isolated it."""
     key, number = await _run_on_leader_alone(stage)
-    stage.world.nodes[N1].ask(lambda pump, _: pump.replicas[FIRST].save_all(pump._turn))  # or a replay would undo the command
+    stage.world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_all(core._turn))  # or a replay would undo the command
     stage.partition(N1)
     await stage.isolate(FIRST, on=N2)
     await stage.ship()

@@ -10,11 +10,11 @@ from chaos.sim.observer import Observer
 from chaos.sim.store import Archiving, Bucket, SimulatedStore
 from cluster.archive.objects import Download
 from cluster.config import InitialNode
+from cluster.core import node_metadata
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import as_initial_nodes
 from cluster.node.object_store import ObjectStore
 from cluster.overview.calls import Place
-from cluster.pump import node_metadata
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Plan, Restore
 from cluster.shardmap.nodes import Nodes, RegisteredNode, Standing

@@ -225,7 +225,7 @@ class DisasterOperator:
             if not all(world.nodes[name].up for name in absent):
                 raise  # that node comes back
             for node in self._machines.existing:
-                if node.up and (replica := node.pump.replicas.get(ShardId(shard))) is not None:
+                if node.up and (replica := node.core.replicas.get(ShardId(shard))) is not None:
                     world.journals.agreed(
                         replica.cache.interval, (replica.raft.configuration.lineage.until(index).line, index - 1)
                     )

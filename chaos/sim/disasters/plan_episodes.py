@@ -20,7 +20,7 @@ from cluster.shardmap.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.pump.pump import Pump
+    from cluster.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST = ShardId(1)
@@ -32,7 +32,7 @@ SHELVING_ROUNDS = 5
 async def silent_newer_replica(stage: Stage) -> None:
     """The survivor was replaced by a node that is restarting when the operator recovers without naming it."""
     await stage.world.machines.add()  # N6 joins late, so that it is no voter of the system shard
-    await until(lambda: N6 in stage.world.nodes[N1].pump.peers)
+    await until(lambda: N6 in stage.world.nodes[N1].core.peers)
     stage.partition(N1)
     await stage.move(FIRST, N1, N6)
     await stage.write()
@@ -80,7 +80,7 @@ async def damaged_pack(stage: Stage) -> None:
     objects |= {path: body[:-5] for path, body in intact.items()}
     await stage.try_recovery(N2, N3, N4)
     await stage.ship()
-    replica = stage.world.nodes[N1].pump.replicas[FIRST]
+    replica = stage.world.nodes[N1].core.replicas[FIRST]
     needed = packs_of([body for _, body in replica.stored.read(replica.cache.generation, b"", 1 << 30)])
     if damaged := needed.intersection(path.partition("/")[2] for path in intact):
         raise Violation("losses", f"{N1} has replaced the last copy of a document by a stub, and {min(damaged)} is damaged")
@@ -159,17 +159,17 @@ async def overwritten_split(stage: Stage) -> None:
     await stage.complete_archive()
     await stage.ship()
     restored = plan_restore(world.stores.archive_of(world.machines.cluster)).others
-    if child in [each.shard for each in restored] and child not in world.nodes[N1].pump.replicas:
+    if child in [each.shard for each in restored] and child not in world.nodes[N1].core.replicas:
         raise Violation("losses", f"a restore revives shard {child}, and loses its documents' commands since the recovery")
     stage.destroy_all()
 
 
-def propose_burst(pump: Pump, now_ms: float) -> None:
+def propose_burst(core: NodeCore, now_ms: float) -> None:
     """The leader proposes several entries at once, as it does under load. These have no commands."""
-    replica = pump.replicas[FIRST]
-    payload, _, _ = replica.intake._batcher.entry_of([], replica.intake.time_ms)
-    replica.handle(Propose([payload] * BURST_ENTRIES), now_ms, pump._turn)
-    pump.replica_changed(replica, now_ms)
+    replica = core.replicas[FIRST]
+    payload, _, _ = replica.request_tracker._batcher.entry_of([], replica.request_tracker.time_ms)
+    replica.handle(Propose([payload] * BURST_ENTRIES), now_ms, core._turn)
+    core.replica_changed(replica, now_ms)
 
 
 async def _shelve(stage: Stage) -> dict[str, bytes]:
@@ -202,11 +202,11 @@ async def _check_stops(stage: Stage, *names: NodeId) -> None:
     """Check that these nodes stop before they erase their replicas. The operator then gives them up."""
     nodes = [stage.world.nodes[name] for name in names]
     stage.world.story.leaving.update(names)
-    held = [(node, node.pump.replicas[FIRST].replica) for node in nodes]
+    held = [(node, node.core.replicas[FIRST].replica) for node in nodes]
 
     def have_stopped() -> bool:
         for node, replica in held:
-            if node.up and (FIRST not in node.pump.replicas or node.pump.replicas[FIRST].replica != replica):
+            if node.up and (FIRST not in node.core.replicas or node.core.replicas[FIRST].replica != replica):
                 raise Violation("losses", f"{node.name} has erased the last copy of commands, and no plan has named it")
         return not any(node.up for node in nodes)
 

@@ -23,7 +23,7 @@ async def archive_lost_after_cession(stage: Stage) -> None:
     """The archive is lost as soon as a survivor has given up a range of which the archive had a newer copy."""
     await _miss_split(stage, system=N3)
     stage.destroy(N2, N3)
-    replicas = stage.world.nodes[N1].pump.replicas
+    replicas = stage.world.nodes[N1].core.replicas
     await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] == MIDDLE)
 
 
@@ -39,7 +39,7 @@ async def cession_beside_heir(stage: Stage) -> None:
     stage.destroy(N2, N3)
     stage.restart(N1)
     await until(lambda: stage.world.nodes[N1].up)
-    replicas = stage.world.nodes[N1].pump.replicas
+    replicas = stage.world.nodes[N1].core.replicas
     await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] <= lower)
 
 
@@ -78,7 +78,7 @@ async def _replace_survivor(stage: Stage) -> None:
     await stage.write()
     await stage.ship()
     stage.destroy(N2, N3)
-    replicas = stage.world.nodes[N1].pump.replicas
+    replicas = stage.world.nodes[N1].core.replicas
     survivor = replicas[PARENT]
     await _lose_archive_when(stage, lambda: replicas.get(PARENT) is not survivor)
 

@@ -15,11 +15,11 @@ from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
 from chaos.sim.disasters.world import Halt
 from chaos.sim.network import SILENCE_MS
 from cluster.archive.names import parse_log_name
+from cluster.core.node_core import NodeCore
 from cluster.errors import ApplyHalted, ClusterError, NodeAlive
 from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import RecoveryInterrupted
-from cluster.pump.pump import Pump
 from cluster.raft.configuration import others_of, voters_of
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
@@ -124,13 +124,13 @@ class Stage:
         self._ignore(name, VerdictItem)
 
     def _ignore(self, name: NodeId, kind: type) -> None:
-        inbox = self.world.nodes[name].pump._inbox
+        inbox = self.world.nodes[name].core._inbox
         inbox.rows = {**inbox.rows, kind: inbox.rows[kind]._replace(handle=lambda *_: None)}
 
     def postpone_rebuilds(self, *names: NodeId) -> None:
         """Until they restart, these nodes do not ask for the state of a replica that has applied what halts their own."""
         for name in names:
-            setattr(self.world.nodes[name].pump._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
+            setattr(self.world.nodes[name].core._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
 
     def remove_cause(self, number: int) -> None:
         """The command with this number halts no replica any more."""
@@ -146,9 +146,9 @@ class Stage:
     async def elect(self, shard: ShardId, name: NodeId) -> None:
         """Transfer the leadership of a shard."""
 
-        def transfer(pump: Pump, now_ms: float) -> None:
+        def transfer(core: NodeCore, now_ms: float) -> None:
             with suppress(ClusterError):
-                pump.changes.transfer(shard, name, now_ms)
+                core.changes.transfer(shard, name, now_ms)
 
         while (leader := await self.leader(shard)).name != name:
             leader.ask(transfer)
@@ -160,33 +160,33 @@ class Stage:
             with suppress(ClusterError):
                 await self.traffic.split(self._place, shard, at)
             await asyncio.sleep(2 * LOOK_S)
-            shards = (await self.leader(shard)).pump.router.map.shards
+            shards = (await self.leader(shard)).core.router.map.shards
             if child := next((each.shard for each in shards if each.start == at), None):
                 await self.leader(child)
                 return child
 
     async def begin_split(self, shard: ShardId, at: int) -> None:
         """Split a shard at a hash, and return when its leader has applied that. The new shard may have no leader."""
-        while (await self.leader(shard)).pump.replicas[shard].cache.interval[1] > at:
+        while (await self.leader(shard)).core.replicas[shard].cache.interval[1] > at:
             with suppress(ClusterError):
                 await self.traffic.split(self._place, shard, at)
             await asyncio.sleep(2 * LOOK_S)
 
     async def move(self, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
         """Move a replica."""
-        while leaving in dict((await self.leader(shard)).pump.replicas[shard].raft.configuration.places).values():
+        while leaving in dict((await self.leader(shard)).core.replicas[shard].raft.configuration.places).values():
             with suppress(ClusterError):
                 await self.traffic.move(self._place, shard, leaving, joining)
             await asyncio.sleep(LOOK_S)
 
     async def move_unreported(self, shard: ShardId, moves: Mapping[NodeId, NodeId]) -> None:
         """Move replicas from some nodes to others. Returns before the leader has reported any of that to the system shard."""
-        reporters = [node.pump.placement.map_sync for node in self.world.machines.existing]
+        reporters = [node.core.placement.map_sync for node in self.world.machines.existing]
         for each in reporters:
             setattr(each, "look_at", lambda *_: False)  # noqa: B010
         for leaving, joining in moves.items():
             command = self.world.loop.begin(self.move(shard, leaving, joining))
-            while shard in self.world.nodes[leaving].pump.replicas:  # noqa: ASYNC110
+            while shard in self.world.nodes[leaving].core.replicas:  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S)
             command.cancel()  # it would wait for the map
         for each in reporters:
@@ -195,11 +195,11 @@ class Stage:
     async def demote_followers(self, shard: ShardId) -> None:
         """Make the leader of a shard its only voter."""
 
-        def demote(pump: Pump, now_ms: float) -> None:
-            replica = pump.replicas[shard]
+        def demote(core: NodeCore, now_ms: float) -> None:
+            replica = core.replicas[shard]
             others = others_of(replica.raft.configuration, replica.replica)
             with suppress(ClusterError):
-                pump.changes.change(shard, replica.raft.configured_index, (replica.replica,), others, (), now_ms)
+                core.changes.change(shard, replica.raft.configured_index, (replica.replica,), others, (), now_ms)
 
         while any(len(voters_of(each.raft.committed_configuration)) > 1 for each in self._replicas(shard)):
             (await self.leader(shard)).ask(demote)
@@ -207,21 +207,21 @@ class Stage:
 
     def silence(self, shard: ShardId, name: NodeId) -> None:
         """A replica stops voting until its node is restarted."""
-        self.world.nodes[name].ask(lambda pump, now_ms: silence(pump, shard, now_ms))
+        self.world.nodes[name].ask(lambda core, now_ms: silence(core, shard, now_ms))
 
     def break_code(self, shard: ShardId, name: NodeId) -> None:
         """A replica cannot run the code of its documents until its node is restarted."""
 
-        def halt(pump: Pump, now_ms: float) -> None:
-            replica = pump.replicas[shard]
-            replica._halt(ApplyHalted("the code cannot be loaded (asked for by the simulation)"), pump._turn)
-            pump.replica_changed(replica, now_ms)
+        def halt(core: NodeCore, now_ms: float) -> None:
+            replica = core.replicas[shard]
+            replica._halt(ApplyHalted("the code cannot be loaded (asked for by the simulation)"), core._turn)
+            core.replica_changed(replica, now_ms)
 
         self.world.nodes[name].ask(halt)
 
     def _replicas(self, shard: ShardId) -> list[ShardReplica]:
         nodes = [node for node in self.world.machines.existing if node.up and node.name not in self.traffic.avoided]
-        return [node.pump.replicas[shard] for node in nodes if shard in node.pump.replicas]
+        return [node.core.replicas[shard] for node in nodes if shard in node.core.replicas]
 
     @property
     def _place(self) -> Place:
@@ -306,7 +306,7 @@ class Stage:
 
     async def isolate(self, shard: ShardId, *, on: NodeId) -> None:
         """The operator isolates the command that has halted the replica on a node. Partitioned nodes do not answer her."""
-        replica = self.world.nodes[on].pump.replicas[shard]
+        replica = self.world.nodes[on].core.replicas[shard]
         command = map(str, (shard, replica.next_index, replica.health.suspected_offset))
         isolate = partial(self._operator.isolate, *command, avoided=self.traffic.avoided)
         while replica.health.halted:

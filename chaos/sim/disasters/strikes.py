@@ -23,9 +23,9 @@ from chaos.sim.disasters.world import Halt
 from chaos.sim.faults import Link
 from chaos.sim.network import SILENCE_MS
 from cluster.archive.names import BASES
+from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.pump.pump import Pump
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class Strikes:
         others.sort(key=lambda node: node.name not in voters)
         victims = others[: 2 + disaster.more]
         if disaster.silences and len(victims) > 1 and victims[0].up:
-            victims.pop(0).ask(lambda pump, now_ms: silence(pump, chosen.id, now_ms))
+            victims.pop(0).ask(lambda core, now_ms: silence(core, chosen.id, now_ms))
         if victims and self._is_repairable([node for node in self._machines.existing if node not in victims]):
             self._machines.destroy(victims)
             world.marks["majorities_lost"] += 1
@@ -149,7 +149,7 @@ class Strikes:
         cluster = self._machines.cluster
 
         def removed() -> bool:
-            known = [each.pump.directory.decisions.nodes for each in self._machines.existing if each.up]
+            known = [each.core.directory.metadata.nodes for each in self._machines.existing if each.up]
             return bool(known) and all(any(each.node == node.name and not each.belongs for each in nodes) for nodes in known)
 
         await until(removed)
@@ -215,7 +215,7 @@ class Strikes:
     def _restart_halted(self, names: list[NodeId]) -> None:
         for name in names:
             node = self._world.nodes[name]
-            if node.up and any(replica.health.halted for replica in node.pump.replicas.values()):
+            if node.up and any(replica.health.halted for replica in node.core.replicas.values()):
                 node.kill(1.0)
                 node.restart()
 
@@ -245,11 +245,11 @@ class Strikes:
         until_ms[prefix] = max(until_ms.get(prefix, 0.0), self._world.now_ms + for_ms)
 
     def _replicas(self) -> list[ShardReplica]:
-        return [replica for node in self._machines.existing if node.up for replica in node.pump.replicas.values()]
+        return [replica for node in self._machines.existing if node.up for replica in node.core.replicas.values()]
 
     def _is_repairable(self, survivors: list[SimulatedNode]) -> bool:
         """Whether the operator would have spare machines, and a system shard or an archive to begin with."""
-        system = [node.pump.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
+        system = [node.core.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
         has_system = any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system)
         return self._machines.spares >= 3 and (has_system or self._world.archives.was_complete)
 
@@ -259,12 +259,12 @@ def links_of(name: NodeId, names: list[NodeId]) -> list[Link]:
     return [link for other in names if other != name for link in ((name, other), (other, name))]
 
 
-def silence(pump: Pump, shard: ShardId, now_ms: float) -> None:
+def silence(core: NodeCore, shard: ShardId, now_ms: float) -> None:
     """Make a replica stop voting, as one does whose log contradicts its leader's."""
-    replica = pump.replicas.get(shard)
+    replica = core.replicas.get(shard)
     if replica is not None:
-        replica.silence(StorageDamaged("the leader contradicts a committed entry (asked for by the simulation)"), pump._turn)
-        pump.replica_changed(replica, now_ms)
+        replica.silence(StorageDamaged("the leader contradicts a committed entry (asked for by the simulation)"), core._turn)
+        core.replica_changed(replica, now_ms)
 
 
 async def until(holds: Callable[[], bool], every_s: float = LOOK_S) -> None:

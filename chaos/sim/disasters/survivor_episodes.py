@@ -18,7 +18,7 @@ from cluster.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.pump.pump import Pump
+    from cluster.core.node_core import NodeCore
     from cluster.shard.replica import ShardReplica
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
@@ -42,7 +42,7 @@ async def survivor_without_log(stage: Stage) -> None:
 async def damage_found_by_recovery(stage: Stage) -> None:
     """The survivor has more than the archive. The recovery itself is the first to read a damaged entry of its log."""
     await _outlive_archive(stage)
-    replica = stage.world.nodes[N1].pump.replicas[FIRST]
+    replica = stage.world.nodes[N1].core.replicas[FIRST]
     if replica.settled >= replica.log.first_index:  # a short log may just have been cut
         _damage(stage, Family.LOG, keys.log_entry(FIRST, replica.settled))
     await stage.try_recovery(N2, N3)
@@ -56,7 +56,7 @@ async def unread_damaged_record(stage: Stage) -> None:
     await stage.housekeep()  # N1 has applied these entries
     await _checkpoint(stage)
     await _outlive_leader(stage)
-    generation = stage.world.nodes[N1].pump.replicas[FIRST].cache.generation
+    generation = stage.world.nodes[N1].core.replicas[FIRST].cache.generation
     _damage(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
     await stage.try_recovery(N3)
     await stage.write(KEYS[:1])  # before a new replica can rebuild the record from the log
@@ -72,7 +72,7 @@ async def damaged_child_beside_parent(stage: Stage) -> None:
     child = await stage.split(FIRST, HASH_SPACE // 2)
     await stage.move(child, N1, N4)
     node, key = stage.world.nodes[N4], stage.key_in(child)
-    record = keys.record(keys.records_prefix(child, node.pump.replicas[child].cache.generation), DocumentId(SPACE, key))
+    record = keys.record(keys.records_prefix(child, node.core.replicas[child].cache.generation), DocumentId(SPACE, key))
     stage.destroy(N2, N3)
     node.disk.flip_bit(Family.RECORDS, stage.world.streams.named("disasters/damage"), [record])
     if await stage.try_recovery(N2, N3) is not None:
@@ -119,7 +119,7 @@ async def source_lost_beside_lost_log(stage: Stage) -> None:
     await stage.elect(FIRST, N3)
     await stage.write()
     await _outlive_leader(stage)
-    lost = stage.world.nodes[N2].pump._held.lost
+    lost = stage.world.nodes[N2].core._held.lost
     await until(lambda: FIRST in lost)
     command = stage.world.loop.begin(stage.try_recovery(N3))
     await until(lambda: FIRST not in lost, every_s=0.001)
@@ -139,7 +139,7 @@ async def halted_before_split(stage: Stage) -> None:
     await stage.write()
     stage.expect_no_loss()
     await stage.housekeep()  # N1 has received these entries
-    replica = stage.world.nodes[N1].pump.replicas[FIRST]
+    replica = stage.world.nodes[N1].core.replicas[FIRST]
     halted, replica.health = replica.health, replica.health.after(HealthEvent.STOPPED)  # as if the next ones were lost
     await stage.split(FIRST, HASH_SPACE // 2)
     await stage.housekeep()  # N1 has received the map
@@ -181,7 +181,7 @@ async def cut_before_fork(stage: Stage) -> None:
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
     await _checkpoint(stage)
-    fork = node.pump.replicas[FIRST].raft.configuration.lineage.fork
+    fork = node.core.replicas[FIRST].raft.configuration.lineage.fork
     await _restart_after(stage, lambda: _damage_entry(stage, LogIndex(fork - 1)))
     await _destroy_before_base(stage)
 
@@ -219,12 +219,12 @@ async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], Nod
 
 
 def _running(stage: Stage, *names: NodeId) -> list[ShardReplica]:
-    held = [stage.world.nodes[name].pump.replicas for name in names]
+    held = [stage.world.nodes[name].core.replicas for name in names]
     return [replicas[FIRST] for replicas in held if FIRST in replicas]
 
 
 async def _checkpoint(stage: Stage) -> None:
-    stage.world.nodes[N1].ask(lambda pump, now_ms: pump.replicas[FIRST].checkpoint(pump._turn))
+    stage.world.nodes[N1].ask(lambda core, now_ms: core.replicas[FIRST].checkpoint(core._turn))
     await asyncio.sleep(LOOK_S)
 
 
@@ -232,14 +232,14 @@ async def _save_one_record_ahead(stage: Stage) -> LogIndex:
     """Two documents get commands, and N1 saves only the later one. Returns the first entry that is not saved."""
     node = stage.world.nodes[N1]
     await _checkpoint(stage)
-    first_unsaved = LogIndex(node.pump.replicas[FIRST].applied + 1)
+    first_unsaved = LogIndex(node.core.replicas[FIRST].applied + 1)
     await stage.write(KEYS[1:2], times=2)
     await stage.write(KEYS[:1], times=3)
 
-    def save(pump: Pump, now_ms: float) -> None:
-        cache = pump.replicas[FIRST].cache
+    def save(core: NodeCore, now_ms: float) -> None:
+        cache = core.replicas[FIRST].cache
         for live in [live for live in cache.unsaved.values() if live.id == (SPACE, KEYS[0])]:
-            cache.save(live, pump._turn.batch)
+            cache.save(live, core._turn.batch)
 
     node.ask(save)
     await asyncio.sleep(LOOK_S)

@@ -19,7 +19,7 @@ from cluster.errors import BudgetExceeded, ClusterError
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import Place, ask_one
 from cluster.session.operations import Consistency, Kind, Operation, Reply
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
@@ -40,12 +40,12 @@ SHARDS_MAX = 4
 MOVE_STEPS_MAX = 40
 
 
-def number_of(command: Command) -> int:
+def number_of(command: LogCommand) -> int:
     """The number that a client gave a command; 0 for other commands."""
     return int(msgspec.json.decode(command.payload)["number"]) if command.channel in ("note", "pay", "halt") else 0
 
 
-def halting_number(command: Command) -> int:
+def halting_number(command: LogCommand) -> int:
     """The same for a command that may halt replicas; 0 for all others."""
     return number_of(command) if command.channel == "halt" else 0
 

@@ -19,15 +19,15 @@ from chaos.sim.node import Killed, SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
 from chaos.sim.world import World
+from cluster.core.assembly import CoreDependencies
+from cluster.core.lanes import Lane
 from cluster.documents.meter import METER
 from cluster.documents.runaways import Runaway
 from cluster.errors import ApplyHalted, ClusterError
 from cluster.ids import NodeId, ShardId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
-from cluster.pump.assembly import PumpSurroundings
-from cluster.pump.lanes import Lane
 from cluster.shard.apply.applier import HandlerFailure
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.parking import RETRY_PATIENCE
 
 RESTART_MS = 100.0
@@ -48,23 +48,23 @@ class HaltingNode(SimulatedNode):
     def boot(self) -> None:
         super().boot()
         if self.up:
-            self.pump.containment.reporter = self
+            self.core.containment.reporter = self
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
-        """See `cluster.pump.containment.Reporter`. An unplanned exception fails the run."""
+        """See `cluster.core.containment.Reporter`. An unplanned exception fails the run."""
         if isinstance(error, PlannedError):
             self.world.note("contained", self.name, f"shard {shard}")
         elif error is not None:
             raise error
 
     def connection_failed(self, peer: NodeId | None, error: Exception) -> None:
-        """See `cluster.pump.containment.Reporter`. No such exception is planned."""
+        """See `cluster.core.containment.Reporter`. No such exception is planned."""
         raise error
 
-    def surroundings(self) -> PumpSurroundings:
-        return replace(super().surroundings(), cluster_id=self.world.machines.cluster_of(self.name))
+    def dependencies(self) -> CoreDependencies:
+        return replace(super().dependencies(), cluster_id=self.world.machines.cluster_of(self.name))
 
-    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+    def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         world = self.world
         world.ran(self, shard, index, offset, command)
         if (needs := world.runaways.get(halting_number(command))) is not None:

@@ -13,10 +13,10 @@ from chaos.sim.privacy.plan import RESUMING, Circumstance, Episode, Interruption
 from chaos.sim.privacy.visitors import CROWD_CREDIT_BYTES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized
+from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
-from cluster.pump.snapshot.sender import CHUNK_BYTES
 from cluster.shard.model.entries import COMMANDS_MAX
-from cluster.shard.reads.viewers import CrowdLimits
+from cluster.shard.reads.viewers import WatchGroupLimits
 
 INTERRUPTIONS = (None, *Interruption)
 """Consecutive seeds take turns."""
@@ -63,7 +63,7 @@ def _draw_limits(streams: Streams, source: random.Random) -> Limits:
         operation_timeout_ms=PATIENT_MS,
         entry_cost_ms=0.0,
         invariants_checked=False,
-        crowds=CrowdLimits(viewers_min=1, joining_bytes=CROWD_CREDIT_BYTES // 2),
+        crowds=WatchGroupLimits(viewers_min=1, joining_bytes=CROWD_CREDIT_BYTES // 2),
     )
 
 

@@ -14,7 +14,7 @@ from chaos.sim.privacy.actions import ACTIONS
 from chaos.sim.privacy.plan import VIEWER, Circumstance, Interruption
 from cluster.ids import NodeId, ShardId
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.viewers import Crowd, Viewer
+from cluster.shard.reads.viewers import Viewer, WatchGroup
 from cluster.shard.reads.watched import WatchedDocument
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ class Paths:
             index, version = viewer.index, viewer.held_version
             send(fanout, watched, viewer, shared, turn, **how)
             name = watched.live.id
-            if viewer.who == VIEWER and not isinstance(viewer, Crowd):
+            if viewer.who == VIEWER and not isinstance(viewer, WatchGroup):
                 if viewer.held_version != version:
                     self._mark(name, Circumstance.CHANGES_ARGUMENTS)
                 if viewer.index != index or (viewer.stream, viewer.watch) not in watched.viewers | watched.members:
@@ -91,7 +91,7 @@ class Paths:
         node, shard = next(
             (node, shard)
             for node in self._world.running()
-            for shard, replica in node.pump.replicas.items()
+            for shard, replica in node.core.replicas.items()
             if replica.fanout is fanout
         )
         first_node, first_shard = self._first_served.setdefault(name, (node.name, shard))

@@ -209,7 +209,7 @@ class _Phases:
                 node.restart()
         elif interruption is Interruption.FAILOVER:
             for node in world.running():
-                if SHARD in node.pump.replicas and node.pump.replicas[SHARD].leads:
+                if SHARD in node.core.replicas and node.core.replicas[SHARD].leads:
                     node.kill(1.0)
                     world.after(FAILOVER_MS, "restart", node)
         elif interruption is Interruption.UPGRADE:
@@ -227,7 +227,7 @@ class _Phases:
         """Move three quarters of the documents to a new shard."""
         hashes = sorted(key_hash(*episode.name) for episode in self._episodes)
         await self._operate("split", {"shard": SHARD, "at": hashes[len(hashes) // 4] if hashes else 1})
-        await _until(lambda: any(len(node.pump.replicas) > 2 for node in self._world.running()))
+        await _until(lambda: any(len(node.core.replicas) > 2 for node in self._world.running()))
 
     async def _operate(self, channel: str, parameters: dict[str, object]) -> Reply:
         answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()

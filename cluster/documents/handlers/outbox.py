@@ -75,7 +75,7 @@ class Delivery(Struct, frozen=True):
 
 class Conclusion(Struct, frozen=True):
     """The payload of a command that says what came of an item. code: how its handler ended, or a negative number if it did not
-    run (`cluster.shard.proposals.courier`). answer: JSON: the result, or why there is none."""
+    run (`cluster.shard.proposals.delivery`). answer: JSON: the result, or why there is none."""
 
     item: ItemId
     code: int

@@ -152,7 +152,7 @@ async def list_access(context: AdminContext, request: Row) -> Row:
     """AdminService.ListAccess, as far as this node knows."""
     security_of(context)
     access = known_access(context)
-    logins = {each.authority: each for each in context.pump.directory.decisions.logins}
+    logins = {each.authority: each for each in context.core.directory.metadata.logins}
     now_ms = _cluster_ms(context)
     return {
         "authorities": [_shown(each, logins.get(each.name)) for each in access.authorities],
@@ -190,7 +190,7 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
     """
     access, who = known_access(context), Principal.parse(principal)
     if access.secure and not access.allows(who, Role.OPERATOR):
-        owned = [space for space in context.pump.directory.decisions.spaces if access.allows(who, Role.OWNER, space.name)]
+        owned = [space for space in context.core.directory.metadata.spaces if access.allows(who, Role.OWNER, space.name)]
         if not any(each.code_hash == request["code_hash"] for space in owned for each in space.walked):
             raise PermissionDenied(f"{principal} owns no space with this code", role="operator")
     return await spaces.get_bundle(context, request)
@@ -199,16 +199,16 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
 def _alive(context: AdminContext) -> list[NodeStatus]:
     """Some nodes that answer, this one first."""
     alive = [node for node in context.nodes() if node.state is State.ALIVE]
-    return sorted(alive, key=lambda node: node.node != context.pump.node)[:ADDRESSES_MAX]
+    return sorted(alive, key=lambda node: node.node != context.core.node)[:ADDRESSES_MAX]
 
 
 def _cluster_ms(context: AdminContext) -> int:
     """The time by which invitations expire."""
-    return context.pump.cluster_time.read(context.pump.now_ms)
+    return context.core.cluster_time.read(context.core.now_ms)
 
 
 def known_access(context: AdminContext) -> Access:
-    return context.pump.directory.decisions.access
+    return context.core.directory.metadata.access
 
 
 def security_of(context: AdminContext) -> Security:
@@ -250,4 +250,4 @@ async def decide(context: AdminContext, request: Row) -> Row:
 
 
 def _by_the_clocks(context: AdminContext, cluster_ms: int) -> int:
-    return cluster_ms - max(0, round(context.pump.cluster_time.ahead_ms))
+    return cluster_ms - max(0, round(context.core.cluster_time.ahead_ms))

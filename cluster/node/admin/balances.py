@@ -8,12 +8,12 @@ from typing import Final
 import msgspec
 
 from cluster.access import CLUSTER_AUTHORITY
+from cluster.core.clients.balances import ACCOUNTS
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row, list_limit
 from cluster.node.system_document import send_until_answered
-from cluster.pump.clients.balances import ACCOUNTS
 from cluster.session.operations import Kind, Operation
 from cluster.shard.model.usage import Uses
 
@@ -22,7 +22,7 @@ ACCOUNT: Final = Path(__file__).with_name("account.py")
 
 async def fund_space(context: AdminContext, request: Row) -> Row:
     """AdminService.FundSpace. When it returns, all connected nodes know of the payment."""
-    space, directory = request["space"], context.pump.directory
+    space, directory = request["space"], context.core.directory
     directory.space(space)
     if space == ACCOUNTS:
         raise InvalidRequest("the space of all accounts has none itself")
@@ -40,9 +40,9 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
 
 async def get_usage(context: AdminContext, request: Row) -> Row:
     """AdminService.GetUsage."""
-    context.pump.directory.space(request["space"])
+    context.core.directory.space(request["space"])
     limit = list_limit(request)
-    use = context.pump.directory.usage.spaces.get(request["space"])
+    use = context.core.directory.usage.spaces.get(request["space"])
     found: Row = {"balance": await _balance(context, request["space"])}
     if use is not None:
         found |= {"steps": use.steps, "steps_read": use.read}
@@ -56,10 +56,10 @@ def _most(uses: Uses, limit: int) -> list[Row]:
 
 async def _balance(context: AdminContext, space: str) -> Row | None:
     """None if the space never had one."""
-    balance = next((each for each in context.pump.directory.decisions.balances if each.space == space), None)
+    balance = next((each for each in context.core.directory.metadata.balances if each.space == space), None)
     if balance is None:
         return None
-    reader = f"{context.pump.node}@{CLUSTER_AUTHORITY}"
+    reader = f"{context.core.node}@{CLUSTER_AUTHORITY}"
     reply = await send_until_answered(context.ask, Operation(1, Kind.READ, ACCOUNTS, space, reader), keyed=False)
     account = msgspec.json.decode(reply.payload, type=dict[str, int])
     return {

@@ -37,7 +37,7 @@ async def cause_fault(context: AdminContext, request: Row, principal: str) -> Ro
     what = fault.removeprefix("NODE_FAULT_").lower()
     if fault not in ALLOWED[context.chaos]:
         allowed = f"its setting `chaos`, for staging clusters, is {context.chaos}"
-        raise InvalidRequest(f"{context.pump.node} does not allow the fault {what}: {allowed}")
+        raise InvalidRequest(f"{context.core.node} does not allow the fault {what}: {allowed}")
     if duration_ms > DURATION_MS_MAX:
         raise InvalidRequest(f"a fault lasts for {DURATION_MS_MAX} ms at most")
     if duration_ms and fault in (CUT, DELAY) and not peers:

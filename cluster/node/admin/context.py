@@ -11,6 +11,7 @@ import msgspec
 
 from cluster.access import SecretsInForce
 from cluster.archive.objects import Objects
+from cluster.core.node_core import NodeCore
 from cluster.errors import Applied, InvalidRequest, NoReplica, NotLeader, Unavailable, UnknownShard
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.node.admin.leader_calls import LeaderCalls
@@ -24,7 +25,6 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
 from cluster.node.peer_packets import PeerPackets
 from cluster.node.system_document import Ask, SystemDocumentClient
-from cluster.pump.pump import Pump
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Shard, ShardMap
@@ -78,7 +78,7 @@ class Security:
     secrets: OwnSecrets | None = None
 
 
-async def no_figures() -> Mapping[str, float]:
+async def no_metrics() -> Mapping[str, float]:
     return {}
 
 
@@ -106,7 +106,8 @@ class AdminContext:
     opinion of a node. ask: sends an operation to the leader of its document. ask_node: sends one to a node. leaders: calls the
     leader of a shard. handler_failures: recent ones on this node, oldest first. peer_refusals: peers without a connection
     because one side refuses the other, and why.
-    versions: the protocol version of each connected peer. figures: see `cluster.node.figures`. times: how long clients wait.
+    versions: the protocol version of each connected peer. figures: see `cluster.node.node_metrics`. times: how long clients
+    wait.
     packets: what went to other nodes. streams: those that each principal has open here, of streams_max.
     expiries: what expires, with the time in Unix seconds. settings: those of this node, as text without secrets.
     security: None in a plain cluster. chaos: which faults operators may cause here, see the setting. delayed_links: what this
@@ -128,7 +129,7 @@ class AdminContext:
     handler_failures: Sequence[HandlerFailure]
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
-    figures: Callable[[], Awaitable[Mapping[str, float]]] = no_figures
+    node_metrics: Callable[[], Awaitable[Mapping[str, float]]] = no_metrics
     times: CallTimes = field(default_factory=CallTimes)
     packets: PeerPackets = field(default_factory=lambda: PeerPackets(dict))
     streams: Callable[[], Mapping[str, int]] = dict
@@ -147,8 +148,8 @@ class AdminContext:
     freezing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
-    def pump(self) -> Pump:
-        return self.loop.pump
+    def core(self) -> NodeCore:
+        return self.loop.core
 
     def gateway_address(self, node: str) -> str:
         """Where clients reach a node; empty when that is not known."""
@@ -164,19 +165,19 @@ def find_shard(known: ShardMap, number: int) -> Shard:
     return shard
 
 
-def serving_replica(pump: Pump, shard: ShardId) -> ShardReplica:
+def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
     """This node's replica of a shard that it leads. Raises NotLeader."""
-    replica = pump.replicas.get(shard)
+    replica = core.replicas.get(shard)
     if replica is None or not replica.serves:
-        leader = pump.routes.leader(shard) or ""
-        raise NotLeader(f"node {pump.node} does not lead shard {shard}", leader=leader, shard=shard)
+        leader = core.routes.leader(shard) or ""
+        raise NotLeader(f"node {core.node} does not lead shard {shard}", leader=leader, shard=shard)
     return replica
 
 
-def no_replica(pump: Pump, shard: ShardId) -> NoReplica:
+def no_replica(core: NodeCore, shard: ShardId) -> NoReplica:
     """The error for a question that only a node with a replica of the shard can answer."""
-    holders = ",".join(place.node for place in pump.router.map.shard(shard).replicas)
-    return NoReplica(f"node {pump.node} has no replica of shard {shard}; {holders} have", holders=holders)
+    holders = ",".join(place.node for place in core.router.map.shard(shard).replicas)
+    return NoReplica(f"node {core.node} has no replica of shard {shard}; {holders} have", holders=holders)
 
 
 def named_document(request: Row) -> DocumentId:

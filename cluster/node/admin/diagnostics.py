@@ -22,7 +22,7 @@ ERROR: Final = re.compile(r"^([A-Za-z_][\w.]*)(?=[:,]|$)", re.MULTILINE)
 async def get_diagnostics(context: AdminContext, request: Row) -> Row:
     """AdminService.GetDiagnostics."""
     return {
-        "node_id": context.pump.node,
+        "node_id": context.core.node,
         "version": cluster.__version__,
         "settings": dict(context.settings),
         "log": remembered(),

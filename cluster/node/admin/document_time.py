@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import InvalidRequest
 from cluster.node.admin.context import AdminContext, Row, in_pieces
-from cluster.pump.pump import Pump
 from cluster.shard.slewed_clock import SLEWED, SLOWEST
 
 
@@ -13,16 +13,16 @@ async def set_document_speed(context: AdminContext, request: Row) -> Row:
     speed = request["speed_percent"] / 100
     if not SLOWEST <= speed <= SLEWED:
         raise InvalidRequest(f"speed_percent is from {SLOWEST:.0%} to {SLEWED:.0%}, not {speed:.0%}")
-    context.pump.slow_documents(speed)
+    context.core.slow_documents(speed)
     return {}
 
 
-async def documents_ahead(pump: Pump) -> tuple[int, int]:
+async def documents_ahead(core: NodeCore) -> tuple[int, int]:
     """How far the time of documents that this node leads is ahead of the median of all clocks, and how long that will last."""
     ahead_ms = right_in_ms = 0.0
-    async for replica in in_pieces(list(pump.replicas.values())):
+    async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads:
-            by_ms = replica.time_at(pump.now_ms, 0.0) - (pump.now_ms + pump.clocks.agreed_ms)
+            by_ms = replica.time_at(core.now_ms, 0.0) - (core.now_ms + core.clocks.agreed_ms)
             ahead_ms = max(ahead_ms, by_ms)
-            right_in_ms = max(right_in_ms, by_ms / (1 - replica.intake.clock.speed))
+            right_in_ms = max(right_in_ms, by_ms / (1 - replica.request_tracker.clock.speed))
     return round(ahead_ms), round(right_in_ms)

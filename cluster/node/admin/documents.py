@@ -46,7 +46,8 @@ from cluster.storage.history import HistoryStore, StoredCommands
 from cluster.storage.keys import EPOCH_MAX
 
 DISKS_CLEAR_DAYS: Final = 33
-"""Logs are cut after two days at the latest (`cluster.pump.replicas.old_logs`). Within 30 more RocksDB rewrites the files that
+"""Logs are cut after two days at the latest (`cluster.core.replicas.log_retention`). Within 30 more RocksDB rewrites the
+files that
 still have deleted values, and it looks once a day (`Node._flush_daily`)."""
 _CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJECTED")
 
@@ -56,10 +57,10 @@ _CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJEC
 
 def _replica_of(context: AdminContext, document: DocumentId) -> ShardReplica:
     """This node's replica of the document's shard. Raises NoReplica."""
-    shard = context.pump.router.shard_of(document.space, document.key)
-    replica = context.pump.replicas.get(shard)
+    shard = context.core.router.shard_of(document.space, document.key)
+    replica = context.core.replicas.get(shard)
     if replica is None:
-        raise no_replica(context.pump, shard)
+        raise no_replica(context.core, shard)
     return replica
 
 
@@ -187,7 +188,7 @@ async def inspect_document(context: AdminContext, request: Row) -> Row:
     live, record = await context.code.run_long(lambda: _with_record(replica, document))
     return {
         "record": record if request["with_record"] else b"",
-        "node_id": context.pump.node,
+        "node_id": context.core.node,
         "exists": live.epoch > 0 or live.index > 0,
         "position": {"epoch": live.epoch, "index": live.index},
         "record_hash": blake2b(record, digest_size=32).digest(),
@@ -213,7 +214,7 @@ async def _bring_back(context: AdminContext, replica: ShardReplica, document: Do
 
 async def checkpoint(context: AdminContext, request: Row) -> Row:
     """AdminService.Checkpoint: write the records of changed documents to disk, of one shard or of all."""
-    records = context.loop.run_long(lambda: context.pump.save_records(request["shard_id"]))
+    records = context.loop.run_long(lambda: context.core.save_records(request["shard_id"]))
     await make_durable(context)
     return {"records": records}
 
@@ -251,7 +252,7 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
     position = request["position"] or {"epoch": 0, "index": 0}
     place = (position["epoch"], position["index"])
     order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
-    directory = context.pump.directory
+    directory = context.core.directory
     if deployed_code(order, document.space, directory) is None:
         await context.system_document.catch_up()  # it may have been deployed just now, through another node
         directory.space(document.space)
@@ -268,7 +269,7 @@ async def erase_document(context: AdminContext, request: Row, principal: str) ->
     erased["disks_clear_ms"] = now_ms + DISKS_CLEAR_DAYS * DAY_MS
     erased["archive_clear_ms"] = now_ms + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0
     erased["archive_keeps"] = days == 0
-    archiver = context.pump.archiver
+    archiver = context.core.archiver
     erased["archive_keeps_versions"] = bool(days) and archiver is not None and archiver.uploads.keeps_versions
     return erased
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, InvalidRequest, NodeRemoved
 from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
@@ -20,7 +21,6 @@ from cluster.node.admin.context import Row
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.system_document import SystemDocumentClient
 from cluster.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
-from cluster.pump.pump import Pump
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import RegisteredNode, Standing
 
@@ -31,46 +31,46 @@ _log = logging.getLogger(__name__)
 _STANDINGS = {f"NODE_STANDING_{each.name}": each for each in Standing}
 
 
-async def change_standing(pump: Pump, nodes: list[NodeStatus], system_document: SystemDocumentClient, request: Row) -> Row:
+async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_document: SystemDocumentClient, request: Row) -> Row:
     """AdminService.ChangeStanding: set a node's standing if nothing blocks that, and tell what is left on it. Raises
     ClusterError.
     """
     name = request["node_id"]
     standing = _STANDINGS.get(request["standing"])
-    decisions = pump.directory.decisions
+    metadata = core.directory.metadata
     node = system_document.registered_node(name)
     decommissioned = not node.belongs and standing is Standing.DECOMMISSIONING
     leaving = node.standing is Standing.DECOMMISSIONING and standing is Standing.DRAINING  # that takes its leaderships too
     if standing is None or leaving or decommissioned:  # a repeated call after the end of a decommission succeeds
-        return _standing_row(pump, node, [], changed=False)
+        return _standing_row(core, node, [], changed=False)
     if not node.belongs:
         raise NodeRemoved(f"node {name} was removed from the cluster for good", node=name)
     if standing is Standing.REMOVED and not request["dry_run"]:
         raise InvalidRequest(f"a node is removed when nothing is left on it: moot node decommission {name}")
-    blockers = _blockers(pump, nodes, node, standing)
+    blockers = _blockers(core, nodes, node, standing)
     if blockers or request["dry_run"]:
-        return _standing_row(pump, node, blockers, changed=False)
-    message = {"do": "standing", "node": name, "standing": standing, "expected": decisions.members_epoch}
+        return _standing_row(core, node, blockers, changed=False)
+    message = {"do": "standing", "node": name, "standing": standing, "expected": metadata.members_epoch}
     answer = await system_document.decide("node", message)
-    return _standing_row(pump, registry.get(pump.directory.decisions.nodes, name), [], changed=answer["changed"])
+    return _standing_row(core, registry.get(core.directory.metadata.nodes, name), [], changed=answer["changed"])
 
 
-def _blockers(pump: Pump, nodes: list[NodeStatus], node: RegisteredNode, standing: Standing) -> list[Blocker]:
+def _blockers(core: NodeCore, nodes: list[NodeStatus], node: RegisteredNode, standing: Standing) -> list[Blocker]:
     if standing is Standing.ACTIVE or standing <= node.standing:
         return []
-    decisions = pump.directory.decisions
-    shards = pump.router.map.shards
+    metadata = core.directory.metadata
+    shards = core.router.map.shards
     alive = {each.node for each in nodes if each.state in (State.ALIVE, State.SUSPECT)}
-    active = {each.node for each in decisions.nodes if each.standing is Standing.ACTIVE} & alive
-    factor = decisions.placement.replication_factor
+    active = {each.node for each in metadata.nodes if each.standing is Standing.ACTIVE} & alive
+    factor = metadata.placement.replication_factor
     others = Others(frozenset(alive - {node.node}), frozenset(active - {node.node}), factor)
     if standing is Standing.DRAINING:
         return blocks_drain(node.node, shards, others)
     return blocks_decommission(node.node, shards, others, answers=node.node in alive)
 
 
-def _standing_row(pump: Pump, node: RegisteredNode, blockers: list[Blocker], *, changed: bool) -> Row:
-    shards = pump.router.map.shards
+def _standing_row(core: NodeCore, node: RegisteredNode, blockers: list[Blocker], *, changed: bool) -> Row:
+    shards = core.router.map.shards
     return {
         "node_id": node.node,
         "standing": f"NODE_STANDING_{node.standing.name}",
@@ -78,17 +78,17 @@ def _standing_row(pump: Pump, node: RegisteredNode, blockers: list[Blocker], *, 
         "changed": changed,
         "blockers": [{"shard_id": each.shard, "lack": f"SHARD_LACK_{each.lack.name}", "why": each.why} for each in blockers],
         "shards_held": sorted(shard.shard for shard in shards if shard.replica_on(node.node) is not None),
-        "shards_led": sorted(shard.shard for shard in shards if pump.routes.leader(shard.shard) == node.node),
+        "shards_led": sorted(shard.shard for shard in shards if core.routes.leader(shard.shard) == node.node),
     }
 
 
-async def remove_empty_nodes(pump: Pump, system_document: SystemDocumentClient) -> None:
+async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClient) -> None:
     """Remove decommissioned nodes when they are empty. Runs on every node for ever, and acts where the system shard is led."""
     checks: dict[NodeId, int] = {}
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
-        leads = pump.routes.leader(SYSTEM_SHARD) == pump.node
-        checks = {node: checks.get(node, 0) + 1 for node in _empty_nodes(pump)} if leads else {}
+        leads = core.routes.leader(SYSTEM_SHARD) == core.node
+        checks = {node: checks.get(node, 0) + 1 for node in _empty_nodes(core)} if leads else {}
         for node in [node for node, count in checks.items() if count >= EMPTY_CHECKS_MIN]:
             try:
                 await system_document.send("node", {"do": "standing", "node": node, "standing": Standing.REMOVED})
@@ -101,20 +101,20 @@ async def remove_empty_nodes(pump: Pump, system_document: SystemDocumentClient) 
                 )
 
 
-def _empty_nodes(pump: Pump) -> list[NodeId]:
+def _empty_nodes(core: NodeCore) -> list[NodeId]:
     """Nodes being decommissioned that have no replica, by the shard map and the configurations of shards led here. None of
     them is empty while its code may be needed.
     """
-    leaving = [each.node for each in pump.directory.decisions.nodes if each.standing is Standing.DECOMMISSIONING]
-    if not leaving or pump.code_spreads or not _is_map_confirmed(pump):
+    leaving = [each.node for each in core.directory.metadata.nodes if each.standing is Standing.DECOMMISSIONING]
+    if not leaving or core.code_spreads or not _is_map_confirmed(core):
         return []
-    holders = {place.node for shard in pump.router.map.shards for place in shard.replicas}
-    for replica in pump.replicas.values():
+    holders = {place.node for shard in core.router.map.shards for place in shard.replicas}
+    for replica in core.replicas.values():
         if replica.leads:
             holders |= {node for _, node in replica.raft.configuration.places}
     return [node for node in leaving if node not in holders]
 
 
-def _is_map_confirmed(pump: Pump) -> bool:
+def _is_map_confirmed(core: NodeCore) -> bool:
     """Whether every shard has a leader. Only leaders report moves, so a shard without one may have voters on any node."""
-    return all(pump.routes.is_led(shard.shard) for shard in pump.router.map.shards)
+    return all(core.routes.is_led(shard.shard) for shard in core.router.map.shards)

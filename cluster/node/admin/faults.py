@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cluster.access import Role
+from cluster.core.node_core import NodeCore
+from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
 from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost, NotHalted
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Principal, ShardId
 from cluster.node.admin.context import AdminContext, Row, list_limit, wait_until
 from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.runaways import frozen_documents, isolate_parked, parked_rows
 from cluster.node.admin.status import lagging_replicas
-from cluster.pump.pump import Pump
-from cluster.pump.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
 from cluster.raft.configuration import voters_of
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.halted import halted_document, members_since
@@ -28,7 +28,7 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
     elsewhere that do not take entries from their leader here: their own nodes may not know. And documents that stay parked, or
     are frozen.
     """
-    pump = context.pump
+    core = context.core
     rows = [
         {
             "shard_id": replica.id,
@@ -36,10 +36,10 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
             "offset": replica.health.suspected_offset or 0,
             "document": _document_row(replica),
             "cause": replica.health.cause,
-            "node_id": pump.node,
-            "kind": _kind_of(pump, replica),
+            "node_id": core.node,
+            "kind": _kind_of(core, replica),
         }
-        for replica in pump.replicas.values()
+        for replica in core.replicas.values()
         if replica.health.cause
     ]
     rows += [
@@ -48,16 +48,16 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
             "raft_index": 0,
             "offset": 0,
             "document": None,
-            "cause": f"{LogLost.reason}: {lost.why}; {_replacement_of(pump, shard)}",
-            "node_id": pump.node,
-            "kind": "only_voter" if pump.recovery.is_needed(shard) else "lost",
+            "cause": f"{LogLost.reason}: {lost.why}; {_replacement_of(core, shard)}",
+            "node_id": core.node,
+            "kind": "only_voter" if core.recovery.is_needed(shard) else "lost",
         }
-        for shard, lost in pump.lost.items()
+        for shard, lost in core.lost.items()
     ]
-    return {"halted": [*rows, *parked_rows(pump), *_lagging(context)], "frozen": await frozen_documents(pump)}
+    return {"halted": [*rows, *parked_rows(core), *_lagging(context)], "frozen": await frozen_documents(core)}
 
 
-def _kind_of(pump: Pump, replica: ShardReplica) -> str:
+def _kind_of(core: NodeCore, replica: ShardReplica) -> str:
     """Why a replica does not apply its log: see `Halted.kind` in admin.proto."""
     health = replica.health
     if not health.may_vote:
@@ -65,7 +65,7 @@ def _kind_of(pump: Pump, replica: ShardReplica) -> str:
     if health.damaged:
         return "only_copy" if voters_of(replica.raft.configuration) == (replica.replica,) else "damaged"
     if health.suspected_offset is not None:
-        return pump.halts.remedy(replica, pump.now_ms).value
+        return core.halts.remedy(replica, core.now_ms).value
     if health.cause == SPLIT_WAITS:
         return "split"
     return "code" if health.halted else "diverged" if health.diverged else "stalled"
@@ -84,17 +84,17 @@ def _lagging(context: AdminContext) -> Iterator[Row]:
             "raft_index": each.last + 1,
             "offset": 0,
             "document": None,
-            "cause": f"it lacks entries and does not take them from its leader on {context.pump.node}",
+            "cause": f"it lacks entries and does not take them from its leader on {context.core.node}",
             "node_id": each.node,
             "kind": "lagging",
         }
 
 
-def _replacement_of(pump: Pump, shard: ShardId) -> str:
+def _replacement_of(core: NodeCore, shard: ShardId) -> str:
     """How far the replacement of a lost replica is."""
-    if pump.recovery.is_needed(shard):
+    if core.recovery.is_needed(shard):
         return "it was the only voter, so its shard must be recovered"
-    if (replica := pump.replicas.get(shard)) is None:
+    if (replica := core.replicas.get(shard)) is None:
         return "its shard's leader replaces it once a majority of the other voters is there"
     return f"replica {replica.replica} learns in its place"
 
@@ -104,16 +104,16 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
 
     Raises InvalidRequest, CommandApplied, IsolationUnsafe or Unavailable; then nothing is changed.
     """
-    pump = context.pump
+    core = context.core
     shard, index, offset = ShardId(request["shard_id"]), LogIndex(request["raft_index"]), request["offset"]
     reason, unsafe = request["cause"], request.get("unsafe", False)
-    if shard == SYSTEM_SHARD or pump.router.map.get(shard) is None:
+    if shard == SYSTEM_SHARD or core.router.map.get(shard) is None:
         raise InvalidRequest(f"shard {shard} has no commands that can be isolated")
     if len(reason) > REASON_CHARACTERS_MAX:
         raise InvalidRequest(f"a reason has at most {REASON_CHARACTERS_MAX} characters, not {len(reason)}")
-    replica = pump.replicas.get(shard)
+    replica = core.replicas.get(shard)
     if replica is None:
-        raise _not_halted(pump, shard, index, offset)
+        raise _not_halted(core, shard, index, offset)
 
     def halted() -> bool:
         return (replica.next_index, replica.health.suspected_offset) == (index, offset)
@@ -121,7 +121,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
     def settled() -> bool:
         """False while the replica asks the others, or tries the entry again."""
         if halted():
-            return pump.halts.remedy(replica, pump.now_ms) is not Remedy.ASKING
+            return core.halts.remedy(replica, core.now_ms) is not Remedy.ASKING
         return replica.next_index != index or not replica.apply_waits
 
     await wait_until(settled)
@@ -131,24 +131,24 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
         return {"document": {"space": logged.space, "key": logged.key}, "epoch": logged.epoch}
     for parked in replica.cache.parked.values():
         if parked.command == (index, offset):
-            return isolate_parked(pump, replica, parked, reason, unsafe=unsafe)
+            return isolate_parked(core, replica, parked, reason, unsafe=unsafe)
     if not halted():
-        raise _not_halted(pump, shard, index, offset)
+        raise _not_halted(core, shard, index, offset)
     document = _document_row(replica)
-    if pump.halts.old_peers:
+    if core.halts.old_peers:
         await _check_all_halted(context, replica, index)
         await context.system_document.send("isolate", {"shard": shard, "index": index, "offset": offset, "reason": reason})
         return {"document": document}
-    pump.halts.check(replica, pump.now_ms, unsafe=unsafe)
-    if not RULES[pump.directory.semantics].isolates:
+    core.halts.check(replica, core.now_ms, unsafe=unsafe)
+    if not RULES[core.directory.semantics].isolates:
         await context.system_document.send(REQUIRE_CHANNEL, {"protocol": HALTS_PROTOCOL_VERSION})
-    pump.halts.isolate(replica, reason, pump.now_ms, unsafe=unsafe)
+    core.halts.isolate(replica, reason, core.now_ms, unsafe=unsafe)
     return {"document": document, "pending": True}
 
 
-def _not_halted(pump: Pump, shard: ShardId, index: int, offset: int) -> InvalidRequest:
+def _not_halted(core: NodeCore, shard: ShardId, index: int, offset: int) -> InvalidRequest:
     return InvalidRequest(
-        f"shard {shard} has not halted at command {offset} of entry {index} on node {pump.node}; "
+        f"shard {shard} has not halted at command {offset} of entry {index} on node {core.node}; "
         "ask a node where it has (`moot status` says which)"
     )
 
@@ -164,7 +164,7 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
         except ClusterError as error:
             raise IsolationUnsafe(
                 f"{node} does not answer, and may have acknowledged the command. Isolation without it needs release 0.4 on "
-                f"{', '.join(context.pump.halts.old_peers)}",
+                f"{', '.join(context.core.halts.old_peers)}",
                 nodes=node,
             ) from error
         rows = [row for row in listed["halted"] if (row["shard_id"], row["node_id"]) == (replica.id, node)]
@@ -174,12 +174,12 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
 
 async def list_divergences(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ListDivergences. Observers get only the name of a field: the path in it has keys of what the field holds."""
-    pump, who = context.pump, Principal.parse(principal)
-    access = pump.directory.decisions.access
+    core, who = context.core, Principal.parse(principal)
+    access = core.directory.metadata.access
     rows = []
-    for each in pump.divergences.reports.listed(lambda name: pump.replicas.get(pump.router.shard_of(*name))):
+    for each in core.divergences.reports.listed(lambda name: core.replicas.get(core.router.shard_of(*name))):
         sees_contents = not access.secure or access.allows(who, Role.OWNER, each.space)
-        rows.append(_divergence_row(each, each.field if sees_contents else each.field.partition("/")[0], pump.node))
+        rows.append(_divergence_row(each, each.field if sees_contents else each.field.partition("/")[0], core.node))
     return {"divergences": rows}
 
 

@@ -21,7 +21,7 @@ from cluster.node.admin.node_loop import AdminLoop
 from cluster.payloads import Unredacted
 from cluster.session.failures import error_of, failure_of
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.transport.peer import FRAME_BYTES_MAX
@@ -63,8 +63,8 @@ class LeaderCalls:
         lead, OutcomeUnknown when it did not answer in time.
         """
         body = msgspec.json.encode(request)
-        pump = self._loop.pump
-        if pump.routes.locate(shard) in (None, pump.node):
+        core = self._loop.core
+        if core.routes.locate(shard) in (None, core.node):
             response = await self._handlers[method.name](body)
         else:
             response = await self._pass_on(method.name, shard, body)

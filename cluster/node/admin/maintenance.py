@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import InvalidRequest, NodeRemoved, Unavailable
 from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
@@ -23,7 +24,6 @@ from cluster.placement.drain import Lack
 from cluster.placement.move import CATCH_UP_ENTRIES
 from cluster.placement.tolerance import Tolerance
 from cluster.placement.view import ShardReport
-from cluster.pump.pump import Pump
 
 DURATION_MS_MAX: Final = 86_400_000
 """A day. The replicas of a node that is away for longer have to be rebuilt: drain or decommission it."""
@@ -41,13 +41,13 @@ async def set_maintenance(context: AdminContext, request: Row) -> Row:
 
 async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenanceRequest) -> SetMaintenanceResponse:
     """At the leader of shard 0. Raises ClusterError."""
-    pump = context.pump
-    serving_replica(pump, SYSTEM_SHARD)
+    core = context.core
+    serving_replica(core, SYSTEM_SHARD)
     node = context.system_document.registered_node(request.node_id)
     if not node.belongs:
         raise NodeRemoved(f"node {node.node} was removed from the cluster for good", node=node.node)
     now_ms = context.wall_ms()
-    settings = pump.directory.decisions.placement
+    settings = core.directory.metadata.placement
     ends = request.duration_ms == 0
     if ends and settings.maintained(now_ms) != node.node:
         return SetMaintenanceResponse(current_maintenance(context))
@@ -65,18 +65,18 @@ def _blockers(context: AdminContext, node: NodeId) -> tuple[Blocker, ...]:
     """Shards that would lose their majority without the node. Raises Unavailable while that is not known, or a needed voter is
     catching up.
     """
-    pump = context.pump
+    core = context.core
     alive = {each.node for each in context.nodes() if each.state is State.ALIVE}
-    lost = Tolerance(voters_by_shard(pump), alive).without([node])
-    if not lost and pump.placement.automatic:
-        for report in _reports(pump):
+    lost = Tolerance(voters_by_shard(core), alive).without([node])
+    if not lost and core.placement.automatic:
+        for report in _reports(core):
             _check_caught_up(report, node, alive)
     return tuple([Blocker(shard, f"SHARD_LACK_{Lack.QUORUM.name}", why) for shard, why in lost.items()])
 
 
-def _reports(pump: Pump) -> list[ShardReport]:
+def _reports(core: NodeCore) -> list[ShardReport]:
     """What the leaders of all shards reported. Raises Unavailable while one is missing."""
-    view = pump.placement.controller.view
+    view = core.placement.controller.view
     reports = [] if view is None else [report for report in view.shards.values() if report is not None]
     if view is None or len(reports) < len(view.shards):
         raise Unavailable("shards have not reported yet who has caught up", retry_after_ms=RETRY_AFTER_MS)

@@ -10,6 +10,7 @@ import asyncio
 
 import msgspec
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import InvalidMove, NodeDown, NotLeader, OutcomeUnknown, Unavailable, UnknownNode
 from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
@@ -24,7 +25,6 @@ from cluster.node.admin.leader_messages import (
 )
 from cluster.node.leader_transfer import best_successor
 from cluster.placement.move import Action, ConfigurationStatus, Stage, Step, check_move, stage_of
-from cluster.pump.pump import Pump
 from cluster.shardmap.nodes import Standing, not_to_lead
 
 TRANSFER_POLL_MS = 5
@@ -39,15 +39,15 @@ SLOW_POLL_MS = 100
 
 async def move_replica(context: AdminContext, request: Row) -> Row:
     """AdminService.MoveReplica."""
-    shard = find_shard(context.pump.router.map, request["shard_id"]).shard
+    shard = find_shard(context.core.router.map, request["shard_id"]).shard
     response = await context.leaders.call(MOVE_REPLICA, shard, msgspec.convert(request, MoveReplicaRequest))
     return to_row(response)
 
 
 async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequest) -> MoveReplicaResponse:
     """Take the next step of the move. Raises ClusterError."""
-    pump = context.pump
-    shard = find_shard(pump.router.map, request.shard_id).shard
+    core = context.core
+    shard = find_shard(core.router.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
     leaving, joining = NodeId(request.from_node), NodeId(request.to_node)
     _check_known(context, status, leaving)
@@ -57,7 +57,7 @@ async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequ
         _check_active(context, joining)
         if not request.force:
             _check_alive(context, joining)
-    step = pump.changes.move_step(shard, leaving, joining, context.monotonic_ms(), _not_to_lead(context))
+    step = core.changes.move_step(shard, leaving, joining, context.monotonic_ms(), _not_to_lead(context))
     context.loop.wake()
     return _progress(context, status, step, leaving, joining)
 
@@ -66,8 +66,8 @@ def _progress(
     context: AdminContext, before: ConfigurationStatus, step: Step, leaving: NodeId, joining: NodeId
 ) -> MoveReplicaResponse:
     """before: the status from which the step was computed."""
-    stage = _stage(context.pump, before, step, leaving, joining)
-    now = context.pump.changes.status(before.shard) or before
+    stage = _stage(context.core, before, step, leaving, joining)
+    now = context.core.changes.status(before.shard) or before
     joined = now.on(joining)
     waiting_for = step.why if step.action is Action.WAIT else ""
     state = _state_of(context, joining)
@@ -81,13 +81,13 @@ def _progress(
         lag_entries=joined.lag if joined is not None and now.leads else None,
         configuration_index=now.index,
         retry_after_ms=SLOW_POLL_MS if stage in (Stage.CATCHING_UP, Stage.RECORDING) else COMMIT_POLL_MS,
-        leader=context.pump.node,
+        leader=context.core.node,
     )
 
 
-def _stage(pump: Pump, status: ConfigurationStatus, step: Step, leaving: NodeId, joining: NodeId) -> Stage:
+def _stage(core: NodeCore, status: ConfigurationStatus, step: Step, leaving: NodeId, joining: NodeId) -> Stage:
     if step.action is Action.DONE:
-        return Stage.DONE if _map_names_voters(pump, status) else Stage.RECORDING
+        return Stage.DONE if _map_names_voters(core, status) else Stage.RECORDING
     if step.action is Action.TRANSFER:
         return Stage.HANDING_OVER
     stage = stage_of(status, leaving, joining)
@@ -96,10 +96,10 @@ def _stage(pump: Pump, status: ConfigurationStatus, step: Step, leaving: NodeId,
     return stage
 
 
-def _map_names_voters(pump: Pump, status: ConfigurationStatus) -> bool:
+def _map_names_voters(core: NodeCore, status: ConfigurationStatus) -> bool:
     """Whether the shard map has the voters of this configuration. The leader corrects the map from time to time."""
     nodes = {member.replica: member.node for member in status.members}
-    named = [(place.replica, place.node) for place in pump.router.map.shard(status.shard).replicas]
+    named = [(place.replica, place.node) for place in core.router.map.shard(status.shard).replicas]
     return named == [(voter, nodes[voter]) for voter in status.voters]
 
 
@@ -108,25 +108,25 @@ def _map_names_voters(pump: Pump, status: ConfigurationStatus) -> bool:
 
 async def transfer_leader(context: AdminContext, request: Row) -> Row:
     """AdminService.TransferLeader."""
-    pump = context.pump
-    shard = find_shard(pump.router.map, request["shard_id"]).shard
-    before = pump.routes.leader(shard) or ""
+    core = context.core
+    shard = find_shard(core.router.map, request["shard_id"]).shard
+    before = core.routes.leader(shard) or ""
     try:
         response = await context.leaders.call(TRANSFER_LEADER, shard, msgspec.convert(request, TransferLeaderRequest))
     except (Unavailable, OutcomeUnknown):
         # A node that learns of the next leader gives up calls to the old one. The new leader is the answer all the same.
         await _wait_for_transfer(context, shard)
-        leader = pump.routes.leader(shard) or ""
+        leader = core.routes.leader(shard) or ""
         if not before or not leader or leader == before:
             raise
-        response = _transfer_result(pump, shard, before, request["to_node"] or leader)
+        response = _transfer_result(core, shard, before, request["to_node"] or leader)
     return to_row(response)
 
 
 async def transfer_leader_as_leader(context: AdminContext, request: TransferLeaderRequest) -> TransferLeaderResponse:
     """Transfer leadership, and wait for the end of it. Raises ClusterError."""
-    pump = context.pump
-    shard = find_shard(pump.router.map, request.shard_id).shard
+    core = context.core
+    shard = find_shard(core.router.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
     successor = NodeId(request.to_node) or _best_successor(context, status)
     _check_known(context, status, successor)
@@ -134,32 +134,32 @@ async def transfer_leader_as_leader(context: AdminContext, request: TransferLead
     if member is None or member.replica not in status.voters:
         what = "only learns in" if member is not None else "has no replica of"
         raise InvalidMove(f"{successor} {what} shard {shard}: it cannot lead it")
-    if successor != pump.node:
+    if successor != core.node:
         _check_alive(context, successor)
-        pump.changes.transfer(shard, successor, context.monotonic_ms())
+        core.changes.transfer(shard, successor, context.monotonic_ms())
         context.loop.wake()
         await _wait_for_transfer(context, shard)
-    return _transfer_result(pump, shard, pump.node, successor)
+    return _transfer_result(core, shard, core.node, successor)
 
 
-def _transfer_result(pump: Pump, shard: ShardId, before: str, successor: str) -> TransferLeaderResponse:
-    leader = pump.routes.leader(shard) or ""
-    replica = pump.replicas.get(shard)
+def _transfer_result(core: NodeCore, shard: ShardId, before: str, successor: str) -> TransferLeaderResponse:
+    leader = core.routes.leader(shard) or ""
+    replica = core.replicas.get(shard)
     term = replica.raft.term if replica is not None else 0
     return TransferLeaderResponse(from_node=before, to_node=successor, leader=leader, term=term, done=leader == successor)
 
 
 def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeId:
     """The node that takes over if the operator names none. Raises InvalidMove."""
-    successor = best_successor(context.pump, status, _not_to_lead(context))
+    successor = best_successor(context.core, status, _not_to_lead(context))
     if successor is None:
         raise InvalidMove(f"shard {status.shard} has no other voter that answers and should lead; --to NODE names one")
     return successor
 
 
 def _not_to_lead(context: AdminContext) -> frozenset[NodeId]:
-    decisions = context.pump.directory.decisions
-    return not_to_lead(decisions.nodes, decisions.placement.maintained(context.wall_ms()))
+    metadata = context.core.directory.metadata
+    return not_to_lead(metadata.nodes, metadata.placement.maintained(context.wall_ms()))
 
 
 async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
@@ -167,7 +167,7 @@ async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
     deadline_ms = context.monotonic_ms() + TRANSFER_WAIT_MS
     while context.monotonic_ms() < deadline_ms:
         await asyncio.sleep(TRANSFER_POLL_MS / 1000)
-        status = context.pump.changes.status(shard)
+        status = context.core.changes.status(shard)
         if status is None or (status.leader is not None and status.transferring_to is None):
             return
 
@@ -177,12 +177,12 @@ async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
 
 def _status_as_leader(context: AdminContext, shard: ShardId) -> ConfigurationStatus:
     """Raises NotLeader."""
-    pump = context.pump
-    status = pump.changes.status(shard)
+    core = context.core
+    status = core.changes.status(shard)
     if status is None or not status.leads:
-        leader = pump.routes.leader(shard) or ""
+        leader = core.routes.leader(shard) or ""
         address = context.gateway_address(leader)
-        what = f"node {pump.node} does not lead shard {shard}"
+        what = f"node {core.node} does not lead shard {shard}"
         raise NotLeader(what, leader=leader, leader_gateway_address=address, shard=shard)
     return status
 
@@ -205,7 +205,7 @@ def _check_alive(context: AdminContext, node: NodeId) -> None:
     """Raises NodeDown."""
     state = _state_of(context, node)
     if state in (State.DEAD, State.LEFT):
-        raise NodeDown(f"{node} looks {state.name.lower()} from {context.pump.node}")
+        raise NodeDown(f"{node} looks {state.name.lower()} from {context.core.node}")
 
 
 def _state_of(context: AdminContext, node: NodeId) -> State | None:

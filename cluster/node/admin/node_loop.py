@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
+from cluster.core.node_core import NodeCore
 from cluster.node.call_times import CallTimes
-from cluster.pump.pump import Pump
 from cluster.session.operations import Operation, Reply
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 
 Result = TypeVar("Result")
 
@@ -16,7 +16,7 @@ Result = TypeVar("Result")
 class AdminLoop(Protocol):
     """See `cluster.node.loop.NodeLoop`."""
 
-    pump: Pump
+    core: NodeCore
     turns: int
     sync_times: CallTimes
     on_control: Callable[[StreamKey, Operation], None]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import UNSET
 
+from cluster.core.placement.controller import ControllerRunner
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.admin.context import AdminContext, Row, find_shard, serving_replica, to_row
 from cluster.node.admin.leader_messages import (
@@ -19,7 +20,6 @@ from cluster.node.admin.leader_messages import (
     ShardPlacement,
 )
 from cluster.placement.plan import Explanation, Move, Plan, State
-from cluster.pump.placement.controller import ControllerRunner
 
 NO_PLAN_YET = "whoever leads shard 0 has not looked yet"
 PLACEMENT_OFF = "replicas are placed by hand: the setting `placement` is off"
@@ -28,7 +28,7 @@ PLACEMENT_OFF = "replicas are placed by hand: the setting `placement` is off"
 async def explain_placement(context: AdminContext, request: Row) -> Row:
     """AdminService.ExplainPlacement. Raises UnknownShard; NotLeader while shard 0 has no leader."""
     if request["shard_id"] is not None:
-        find_shard(context.pump.router.map, request["shard_id"])
+        find_shard(context.core.router.map, request["shard_id"])
     typed = msgspec.convert(request, ExplainPlacementRequest)
     response = await context.leaders.call(EXPLAIN_PLACEMENT, SYSTEM_SHARD, typed)
     return to_row(response)
@@ -36,16 +36,16 @@ async def explain_placement(context: AdminContext, request: Row) -> Row:
 
 async def explain_placement_as_leader(context: AdminContext, request: ExplainPlacementRequest) -> ExplainPlacementResponse:
     """At the leader of shard 0. Raises NotLeader."""
-    pump = context.pump
-    replica = serving_replica(pump, SYSTEM_SHARD)
-    controller = pump.placement.controller
-    settings = pump.directory.decisions.placement
+    core = context.core
+    replica = serving_replica(core, SYSTEM_SHARD)
+    controller = core.placement.controller
+    settings = core.directory.metadata.placement
     plan = controller.plan
-    no_plan = NO_PLAN_YET if pump.placement.automatic else PLACEMENT_OFF
+    no_plan = NO_PLAN_YET if core.placement.automatic else PLACEMENT_OFF
     response = ExplainPlacementResponse(
-        node_id=pump.node,
+        node_id=core.node,
         term=replica.raft.term,
-        automatic=pump.placement.automatic,
+        automatic=core.placement.automatic,
         settled=plan is not None and plan.settled,
         standstill=plan.standstill if plan is not None else no_plan,
         frozen=settings.frozen,
@@ -92,17 +92,17 @@ async def freeze_placement(context: AdminContext, request: Row) -> Row:
     """AdminService.FreezePlacement: freeze or thaw one shard, or all. Raises UnknownShard; OutcomeUnknown when it may be
     done.
     """
-    pump = context.pump
+    core = context.core
     shard, frozen = request["shard_id"], request["frozen"]
     change: Row = {"frozen": frozen}
     async with context.freezing:
         if shard is not None:
-            find_shard(pump.router.map, shard)
+            find_shard(core.router.map, shard)
             await _decide(context, {})  # changes nothing: now this node knows what was frozen at others
-            before = set(pump.directory.decisions.placement.frozen_shards)
+            before = set(core.directory.metadata.placement.frozen_shards)
             change = {"frozen_shards": sorted(before | {shard} if frozen else before - {shard})}
         answer = await _decide(context, change)
-    now = pump.directory.decisions.placement
+    now = core.directory.metadata.placement
     return {"frozen": now.frozen, "frozen_shards": list(now.frozen_shards), "changed": answer["changed"]}
 
 

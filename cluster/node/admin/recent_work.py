@@ -14,10 +14,10 @@ from heapq import nlargest
 from typing import Final
 
 from cluster.access import Role
+from cluster.core.clients.streams import WATCHES_PER_STREAM_MAX
+from cluster.core.node_core import NodeCore
 from cluster.ids import DocumentId, Principal
 from cluster.node.admin.context import AdminContext, Row
-from cluster.pump.clients.streams import WATCHES_PER_STREAM_MAX
-from cluster.pump.pump import Pump
 from cluster.shard.model.recent_work import SLICE_S, SLICES, Part, Summary
 from cluster.shard.proposals.asks import Progress, QueueName
 from cluster.transport.tcp_local import SILENCE_MS_MAX
@@ -32,7 +32,7 @@ HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
 
 def recent_work(context: AdminContext, caller: str) -> Row:
     """The field `recent_work` of GetStatus."""
-    found = context.pump.directory.work.summary()
+    found = context.core.directory.work.summary()
     now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
@@ -46,7 +46,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
         "packets": [{"peer": peer, **each._asdict()} for peer, each in context.packets.recent(now_ms / 1000).items()],
         "peers_hanging": _hanging(context, now_ms),
     }
-    access = context.pump.directory.decisions.access
+    access = context.core.directory.metadata.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
     told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
     if found.longest is not None:
@@ -58,22 +58,22 @@ def recent_work(context: AdminContext, caller: str) -> Row:
         told["shards"] = [_row(name, took_s) for name, took_s in found.most(partial(_shard, context), SHOWN_MAX)]
         told["principals"] = [_row(name, took_s) for name, took_s in found.most(lambda part: part[1], SHOWN_MAX)]
         told["handlers"] = _handlers(found)
-        told["workers"] = _workers(context.pump, wall_ms)
+        told["workers"] = _workers(context.core, wall_ms)
         told |= {"clients": _clients(context), "streams_max": context.streams_max, "watches_max": WATCHES_PER_STREAM_MAX}
     return told
 
 
-def workers_at_work(pump: Pump, wall_ms: float) -> dict[QueueName, Progress]:
+def workers_at_work(core: NodeCore, wall_ms: float) -> dict[QueueName, Progress]:
     """How workers keep up, at all shards that are led here."""
     found: dict[QueueName, Progress] = {}
-    for replica in pump.replicas.values():
-        for name, progress in replica.intake.workers(wall_ms).items():
+    for replica in core.replicas.values():
+        for name, progress in replica.request_tracker.workers(wall_ms).items():
             found.setdefault(name, Progress()).add(progress)
     return found
 
 
-def _workers(pump: Pump, wall_ms: float) -> list[Row]:
-    latest = nlargest(SHOWN_MAX, workers_at_work(pump, wall_ms).items(), key=lambda one: (one[1].behind_ms, one[1].oldest_ms))
+def _workers(core: NodeCore, wall_ms: float) -> list[Row]:
+    latest = nlargest(SHOWN_MAX, workers_at_work(core, wall_ms).items(), key=lambda one: (one[1].behind_ms, one[1].oldest_ms))
     return [
         {"space": space, "principal": principal, **{name: round(value) for name, value in asdict(progress).items()}}
         for (space, principal), progress in latest
@@ -82,13 +82,13 @@ def _workers(pump: Pump, wall_ms: float) -> list[Row]:
 
 def _clients(context: AdminContext) -> list[Row]:
     """Those with most streams, and those with most watches."""
-    streams, watches = Counter(context.streams()), context.pump.streams.watches_held()
+    streams, watches = Counter(context.streams()), context.core.streams.watches_held()
     most = dict([*streams.most_common(SHOWN_MAX), *watches.most_common(SHOWN_MAX)])
     return [{"principal": principal, "streams": streams[principal], "watches": watches[principal]} for principal in most]
 
 
 def _hanging(context: AdminContext, now_ms: float) -> list[str]:
-    heard_ms = context.pump.liveness.heard_ms
+    heard_ms = context.core.liveness.heard_ms
     return [peer for peer in context.versions() if heard_ms(peer) > 0 and now_ms - heard_ms(peer) > HANGS_AFTER_MS]
 
 
@@ -97,7 +97,7 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
     recent = [each for each in context.handler_failures if wall_ms - each.time_ms < SLICES * SLICE_S * 1000]
     last = {each.document.space: each for each in recent}
     for name, count in Counter([each.document.space for each in recent]).most_common(SHOWN_MAX):
-        space = context.pump.directory.find_space(name)
+        space = context.core.directory.find_space(name)
         replaced_ms = space.deployed_ms if space is not None and space.deployments > 1 else math.inf
         yield {
             "space": name,
@@ -123,7 +123,7 @@ def _handler(channel: str) -> str:
 def _shard(context: AdminContext, part: Part) -> str:
     """The shard of a document; empty for lists and aggregates, which are of all shards."""
     (space, key), _, _ = part
-    return str(context.pump.router.shard_of(space, key)) if key else ""
+    return str(context.core.router.shard_of(space, key)) if key else ""
 
 
 def _row(name: str, took_s: float) -> Row:

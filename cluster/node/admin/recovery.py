@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from cluster.core.archiving.evidence import LogEvidence, gather_evidence
+from cluster.core.replicas.archived_replicas import BasePoint
 from cluster.errors import InvalidRequest, NodeAlive, NoReplica, StaleConfiguration, StorageDamaged
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
 from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Continuation, Extent, ShardStart, Survey, SurvivingReplica
-from cluster.pump.archiving.evidence import LogEvidence, gather_evidence
-from cluster.pump.replicas.archived_replicas import BasePoint
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.shardmap.hashing import HASH_SPACE
@@ -26,8 +26,8 @@ from cluster.storage.bundles import BundleStore
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
     """AdminService.SurveyReplicas: what this node holds of shards, and which of the lost nodes it hears."""
     lost = _lost_nodes(request)
-    await wait_until(lambda: context.pump.recovery.is_settled)
-    survey = context.pump.recovery.survey(lost)
+    await wait_until(lambda: context.core.recovery.is_settled)
+    survey = context.core.recovery.survey(lost)
     ceilings = survey.ceilings
     assert ceilings is not None, "this release reports them"
     return {
@@ -50,11 +50,11 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
 
 
 def _evidence_row(context: AdminContext, question: Row) -> Row:
-    pump, stored = context.pump, question["archive_id"]
-    archive = pump.archiver.identity.locate(stored) if stored and pump.archiver is not None else b""
-    directories = {each.node: each.directory for each in pump.directory.decisions.nodes if each.directory}
+    core, stored = context.core, question["archive_id"]
+    archive = core.archiver.identity.locate(stored) if stored and core.archiver is not None else b""
+    directories = {each.node: each.directory for each in core.directory.metadata.nodes if each.directory}
     ends = {ShardId(row["shard_id"]): LogIndex(row["index"]) for row in question["ends"]}
-    evidence = gather_evidence(pump.replicas, directories | {pump.node: pump.liveness.store_id}, archive, ends)
+    evidence = gather_evidence(core.replicas, directories | {core.node: core.liveness.store_id}, archive, ends)
     return {
         "shipped": evidence.shipped,
         "refuted": evidence.refuted,
@@ -78,7 +78,7 @@ def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
 
 async def verify_replica(context: AdminContext, request: Row) -> Row:
     """AdminService.VerifyReplica: read the next part of a replica. When it has found damage, the next survey reports that."""
-    recovery = context.pump.recovery
+    recovery = context.core.recovery
     await wait_until(lambda: recovery.is_settled)
     try:
         after = recovery.verify(ShardId(request["shard_id"]), request["after"], context.monotonic_ms())
@@ -93,14 +93,14 @@ async def bar_nodes(context: AdminContext, request: Row) -> Row:
 
     Raises NodeAlive; StaleConfiguration if the plan would erase more here than it says; InvalidRequest if it needs a plan.
     """
-    pump = context.pump
+    core = context.core
     lost = _lost_nodes(request)
-    if alive := _believed_alive(context, lost - pump.barred):
-        raise NodeAlive(f"{min(alive)} is not lost: {pump.node} hears it", node=min(alive))
-    await wait_until(lambda: pump.recovery.is_settled)
+    if alive := _believed_alive(context, lost - core.barred):
+        raise NodeAlive(f"{min(alive)} is not lost: {core.node} hears it", node=min(alive))
+    await wait_until(lambda: core.recovery.is_settled)
     if not request.get("has_plan"):
-        _check_plain(pump.recovery.survey(lost))
-    pump.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())])
+        _check_plain(core.recovery.survey(lost))
+    core.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())])
     await make_durable(context)  # also if an earlier call has barred them: it may still be waiting
     return {}
 
@@ -126,7 +126,7 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     plan = replace(plan, next_shard=request.get("next_shard_id", 0), version=request.get("version", 0))
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
-    decided = context.pump.directory.decisions.shard_map
+    decided = context.core.directory.metadata.shard_map
     for report in plan.split_reports(decided) if decided is not None else ():
         answer = await context.system_document.send("divided", report)
         await context.system_document.wait_for_version(answer["version"])
@@ -135,16 +135,16 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
 
 async def install_code(context: AdminContext, request: Row) -> Row:
     """AdminService.InstallCode: a bundle from the archive, or a part of one. Raises InvalidRequest."""
-    if not context.pump.barred:
+    if not context.core.barred:
         raise InvalidRequest("no node is barred here, so no shard has lost its majority")
-    context.pump.install_code(request["part"], request["earlier_parts"])
+    context.core.install_code(request["part"], request["earlier_parts"])
     await make_durable(context)
     return {}
 
 
 async def install_archived(context: AdminContext, request: Row) -> Row:
     """AdminService.InstallArchived: a base from the archive, in several calls. Raises InvalidRequest."""
-    pump, base = context.pump, request["base"]
+    core, base = context.core, request["base"]
     order = replace(_own_recovery(context, request), start=request["hash_begin"], end=request["hash_end"])
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
         raise InvalidRequest(f"shard {order.shard} cannot own the hashes from {order.start} to {order.end}")
@@ -154,18 +154,18 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     if request["first"]:
         await _revive(context, order.shard, order.vacated)  # its state stays until the base is complete
         try:
-            pump.archived_replicas.begin(order, continuation, context.monotonic_ms())
+            core.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
             await make_durable(context)  # it may have erased an old replica
     records = [(row["name"], row["body"]) for row in request["records"]]
-    pump.archived_replicas.write(order, records, context.monotonic_ms())
+    core.archived_replicas.write(order, records, context.monotonic_ms())
     if base is not None:
         lineage = Lineage(tuple(base["forks"]), tuple(base["lines"]))
         lineage.check()
         point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage, base["staged"])
-        pump.archived_replicas.install(order, continuation, point, context.monotonic_ms())
+        core.archived_replicas.install(order, continuation, point, context.monotonic_ms())
     await make_durable(context)
-    await wait_until(lambda: order.shard in pump.replicas)
+    await wait_until(lambda: order.shard in core.replicas)
     return {}
 
 
@@ -177,17 +177,17 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
     shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
     vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways pass no such fields on
     if request.get("staged"):
-        context.pump.archived_replicas.stage(shard, run, line)
+        context.core.archived_replicas.stage(shard, run, line)
     else:
         await _revive(context, shard, vacated)
-        context.pump.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
+        context.core.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
         await make_durable(context)
     return {}
 
 
 async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
     """Open the replica of a shard if it has lost its log, or is a reserve. Raises QuorumStands."""
-    recovery = context.pump.recovery
+    recovery = context.core.recovery
     recovery.put_back(shard, vacated, context.monotonic_ms())
     if recovery.is_putting_back(shard):
         await make_durable(context)
@@ -202,8 +202,8 @@ def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
     if request["recovery"] is None:
         raise InvalidRequest("say which shard is to go on, and how")
     recovery = _recovery_of(request["recovery"])
-    if recovery.source != context.pump.node:
-        raise InvalidRequest(f"this is {context.pump.node}, and shard {recovery.shard} is to go on from {recovery.source}")
+    if recovery.source != context.core.node:
+        raise InvalidRequest(f"this is {context.core.node}, and shard {recovery.shard} is to go on from {recovery.source}")
     return recovery
 
 
@@ -212,24 +212,24 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
 
     Its log may have a split. That is carried out before the answer, so that the next survey finds the new shard.
     """
-    pump, recovery = context.pump, _own_recovery(context, request)
+    core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
-    pump.recovery.recover(recovery, context.monotonic_ms())
+    core.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
     def leads() -> bool:
-        replica = pump.replicas.get(recovery.shard)
-        if recovery.shard in pump.lost and replica is None and pump.recovery.is_settled:
-            raise StaleConfiguration(f"{pump.lost[recovery.shard].why}: plan again")
-        if replica is None or pump.recovery.opens_shards:
+        replica = core.replicas.get(recovery.shard)
+        if recovery.shard in core.lost and replica is None and core.recovery.is_settled:
+            raise StaleConfiguration(f"{core.lost[recovery.shard].why}: plan again")
+        if replica is None or core.recovery.opens_shards:
             return False
         if replica.health.halted:
             return True  # the operator isolates the command next
         lacks_code = bool(replica.health.stalled) and replica.split_staging is None  # that may never come
-        return replica.serves and (replica.intake.led_term is not None or lacks_code)
+        return replica.serves and (replica.request_tracker.led_term is not None or lacks_code)
 
     await wait_until(leads)
-    return {"term": pump.replicas[recovery.shard].raft.term}
+    return {"term": core.replicas[recovery.shard].raft.term}
 
 
 async def list_recoveries(context: AdminContext, request: Row) -> Row:
@@ -252,7 +252,7 @@ async def list_recoveries(context: AdminContext, request: Row) -> Row:
             ],
             "dead": each.dead,
         }
-        for each in context.pump.directory.decisions.recoveries
+        for each in context.core.directory.metadata.recoveries
     ]
     return {"recoveries": rows}
 

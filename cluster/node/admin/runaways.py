@@ -6,58 +6,58 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from cluster.core.node_core import NodeCore
+from cluster.core.replicas.halts import REPLY_MS
 from cluster.errors import IsolationUnsafe, StorageDamaged, Unavailable
 from cluster.ids import DocumentId
 from cluster.node.admin.context import Row, in_pieces
-from cluster.pump.pump import Pump
-from cluster.pump.replicas.halts import REPLY_MS
 from cluster.shard.model.parked import Parked
 from cluster.shard.replica import ShardReplica
 
 FROZEN_LISTED_MAX: Final = 100
 
 
-async def frozen_documents(pump: Pump) -> list[Row]:
+async def frozen_documents(core: NodeCore) -> list[Row]:
     """The documents that are frozen after aborts or an isolation, in the shards led here."""
     found: list[DocumentId] = []
-    async for replica in in_pieces(list(pump.replicas.values())):
+    async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads and replica.health.may_read and len(found) < FROZEN_LISTED_MAX:
             with suppress(StorageDamaged):  # the list of halted replicas must still be answered
                 found += replica.cache.frozen(FROZEN_LISTED_MAX - len(found))
     return [_document_row(each) for each in found]
 
 
-def parked_rows(pump: Pump) -> Iterator[Row]:
+def parked_rows(core: NodeCore) -> Iterator[Row]:
     """A `Halted` row for each command that a leader here cannot abort, because other nodes may have acknowledged it."""
-    for shard, inquiries in pump.aborts.inquiries.items():
-        replica = pump.replicas.get(shard)
+    for shard, inquiries in core.aborts.inquiries.items():
+        replica = core.replicas.get(shard)
         if replica is None or not replica.leads:
             continue
         for document, inquiry in inquiries.items():
-            if pump.now_ms - inquiry.since_ms >= REPLY_MS and (awaited := pump.aborts.awaited(replica, document)):
+            if core.now_ms - inquiry.since_ms >= REPLY_MS and (awaited := core.aborts.awaited(replica, document)):
                 yield {
                     "shard_id": shard,
                     "raft_index": inquiry.query.index,
                     "offset": inquiry.query.offset,
                     "document": _document_row(document),
                     "cause": f"its command was interrupted, and {', '.join(awaited)} may have acknowledged it",
-                    "node_id": pump.node,
+                    "node_id": core.node,
                     "kind": "parked",
                 }
 
 
-def isolate_parked(pump: Pump, replica: ShardReplica, parked: Parked, reason: str, *, unsafe: bool) -> Row:
+def isolate_parked(core: NodeCore, replica: ShardReplica, parked: Parked, reason: str, *, unsafe: bool) -> Row:
     """Order the isolation of a parked document's command. Raises IsolationUnsafe or Unavailable; then nothing is changed."""
     if not replica.leads:
-        raise Unavailable(f"{pump.node} does not lead shard {replica.id}", retry_after_ms=500)
-    if awaited := pump.aborts.awaited(replica, parked.id):  # otherwise the leader decides without an operator
+        raise Unavailable(f"{core.node} does not lead shard {replica.id}", retry_after_ms=500)
+    if awaited := core.aborts.awaited(replica, parked.id):  # otherwise the leader decides without an operator
         if not unsafe:
             raise IsolationUnsafe(
                 f"{', '.join(awaited)} may have acknowledged the command. Isolation would lose the command and all later "
                 f"commands that ran there for {parked.id}, and the document would continue in a higher epoch",
                 nodes=",".join(awaited),
             )
-        pump.aborts.force(replica, parked.id, reason, pump.now_ms)
+        core.aborts.force(replica, parked.id, reason, core.now_ms)
     return {"document": _document_row(parked.id), "pending": True}
 
 

@@ -22,7 +22,7 @@ from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.membership.shared_secrets import lacks_secrets
 from cluster.placement.tolerance import Tolerance
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.system.program import OPERATOR
 
 NEWEST_S: Final = 5.0
@@ -49,7 +49,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     """AdminService.DistrustNode."""
     own = _own_secrets(context)
     name = context.system_document.registered_node(request["node_id"]).node
-    if name == context.pump.node:
+    if name == context.core.node:
         raise InvalidRequest(f"{name} itself cannot do this: name another node by --address")
     changed, now_s = name not in known_access(context).distrusted, int(time.time())
     if changed:
@@ -61,21 +61,21 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     return {
         "changed": changed,
         "nodes_lacking": await _nodes_lacking(context, known_access(context).secrets.number),
-        "recent": _recent(context.pump.directory.decisions, (now_s - RECENT_S) * 1000),
+        "recent": _recent(context.core.directory.metadata, (now_s - RECENT_S) * 1000),
     }
 
 
 def _check_majorities(context: AdminContext, name: NodeId) -> None:
     """Raises InvalidRequest if a shard takes nothing any more without this node."""
     alive = [each.node for each in context.nodes() if each.state is State.ALIVE]
-    if stopped := Tolerance(voters_by_shard(context.pump), alive).without([name]):
+    if stopped := Tolerance(voters_by_shard(context.core), alive).without([name]):
         raise InvalidRequest(
             f"without {name} {len(stopped)} of the shards have no majority: start the nodes that are down, or let a new one "
             "get replicas first (moot node invite)"
         )
 
 
-def _recent(now: Decisions, since_ms: int) -> list[Row]:
+def _recent(now: ClusterMetadata, since_ms: int) -> list[Row]:
     """What a thief may have done since then, oldest first."""
     changes = [(each.at_ms, each.by, each.what, each.reason) for each in now.access.changes]
     changes += [(each.since_ms, "", f"node {each.node} is {each.standing.name.lower()}", "") for each in now.nodes]
@@ -136,15 +136,15 @@ async def _check_all_known(context: AdminContext) -> None:
     """
     with suppress(TimeoutError):
         async with asyncio.timeout(NEWEST_S):
-            await wait_until(lambda: context.pump.connected.isdisjoint(_unknown(context.pump.directory.decisions)))
-    if missing := _unknown(context.pump.directory.decisions):
+            await wait_until(lambda: context.core.connected.isdisjoint(_unknown(context.core.directory.metadata)))
+    if missing := _unknown(context.core.directory.metadata):
         raise InvalidRequest(
             f"{', '.join(missing)} never ran, and could not join with secrets that were replaced: start first what is "
             "missing, or remove it (moot node decommission)"
         )
 
 
-def _unknown(now: Decisions) -> list[NodeId]:
+def _unknown(now: ClusterMetadata) -> list[NodeId]:
     """Nodes of the cluster whose keys nobody knows."""
     known = {each.node for each in now.access.nodes if each.key}
     return [each.node for each in now.nodes if each.belongs and each.node not in known]
@@ -154,7 +154,7 @@ async def _nodes_lacking(context: AdminContext, number: int) -> list[str]:
     """The nodes that do not have these secrets. Those that are connected get some time."""
 
     async def gets_them(node: NodeId) -> None:
-        while node in context.pump.connected:
+        while node in context.core.connected:
             with suppress(ClusterError):
                 answer = await call_node(context.ask_node, node, "GetStatus", {}, str(OPERATOR))
                 if answer["secrets"]["number"] >= number:
@@ -162,8 +162,8 @@ async def _nodes_lacking(context: AdminContext, number: int) -> list[str]:
                     return
             await asyncio.sleep(LOOK_S)
 
-    members = {each.node for each in context.pump.directory.decisions.nodes if each.belongs}
-    lacking = members - known_access(context).distrusted - {context.pump.node}
+    members = {each.node for each in context.core.directory.metadata.nodes if each.belongs}
+    lacking = members - known_access(context).distrusted - {context.core.node}
     with suppress(TimeoutError):
         async with asyncio.timeout(SPREAD_S):
             await asyncio.gather(*map(gets_them, sorted(lacking)))

@@ -41,7 +41,7 @@ from cluster.node.admin.node_calls import call_node, serve_node_calls
 
 
 async def _change_standing(context: AdminContext, request: Row) -> Row:
-    return await drain.change_standing(context.pump, context.nodes(), context.system_document, request)
+    return await drain.change_standing(context.core, context.nodes(), context.system_document, request)
 
 
 METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
@@ -128,7 +128,7 @@ class AdminService:
 
     async def call_at(self, node: str, method: str, request: Row, principal: str) -> Row:
         """The same at one node, which may be another one. Raises ClusterError."""
-        if node == self._context.pump.node:
+        if node == self._context.core.node:
             return await self.call(method, request, principal)
         if node not in [status.node for status in self._context.nodes()]:
             raise UnknownNode(f"the cluster has no node {node!r}")

@@ -6,11 +6,11 @@ import msgspec
 from msgspec.structs import asdict
 
 from cluster.config import Choice
+from cluster.core.clients.balances import ACCOUNTS
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin import access, spaces
 from cluster.node.admin.context import AdminContext, Row
-from cluster.pump.clients.balances import ACCOUNTS
 from cluster.shard.model.entries import SEMANTICS_MIN
 from cluster.shard.model.settings import NEWER, SETTINGS, given_settings, parse
 from cluster.shard.system.program import CONFIGURE_CHANNEL
@@ -24,7 +24,7 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
     """AdminService.ConfigureSpace. When it returns, all connected nodes know the settings."""
     if CODE in request["settings"]:
         return await _restrict_code(context, request)
-    directory = context.pump.directory
+    directory = context.core.directory
     space = directory.space(request["space"])
     given = {name: parse(name, value) for name, value in sorted(request["settings"].items())}
     if space.name == ACCOUNTS:
@@ -59,13 +59,13 @@ async def _restrict_code(context: AdminContext, request: Row) -> Row:
     access.check_releases(context, "refuse code in Python")
     message = {"do": "restrict_code", "space": request["space"], "wasm_only": wanted == "wasm", "reason": request["reason"]}
     answer = await access.decide(context, message)
-    await spaces.wait_until_known(context, context.pump.directory.decisions.version)
+    await spaces.wait_until_known(context, context.core.directory.metadata.version)
     return answer
 
 
 async def get_space_settings(context: AdminContext, request: Row) -> Row:
     """AdminService.GetSpaceSettings."""
-    directory = context.pump.directory
+    directory = context.core.directory
     found = directory.settings.by_space.get(directory.space(request["space"]).name)
     given = given_settings(found)
     return {
@@ -76,7 +76,7 @@ async def get_space_settings(context: AdminContext, request: Row) -> Row:
         + [
             {
                 "name": CODE,
-                "value": '"wasm"' if request["space"] in directory.decisions.wasm_only else "",
+                "value": '"wasm"' if request["space"] in directory.metadata.wasm_only else "",
                 "usual": "any",
                 "legal": str(LANGUAGES),
                 "about": "what new code may be written in; only operators of a secure cluster change it",

@@ -15,6 +15,7 @@ from itertools import count
 import msgspec
 
 from cluster.access import caller_of
+from cluster.core.node_core import NodeCore
 from cluster.documents.declaration.policies import RESOLVING_SEMANTICS
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
 from cluster.documents.deploy.same_code import as_deployed
@@ -43,7 +44,6 @@ from cluster.node.admin.leader_messages import (
     FindPendingResponse,
 )
 from cluster.node.membership.join_server import BUNDLE_PROTOCOL_VERSIONS
-from cluster.pump.pump import Pump
 from cluster.shard.held_values import PIECE_BYTES, HeldValues
 from cluster.shard.model.deployments import Deployment, Plan, Space
 from cluster.shard.model.document import LiveDocument
@@ -68,13 +68,13 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     """AdminService.DeploySpace. Raises InvalidBundle, with every finding, when the code may not follow what is there."""
     if request["settings"]:
         raise InvalidRequest("a deployment brings no settings: call ConfigureSpace")
-    directory = context.pump.directory
+    directory = context.core.directory
     name = request["space"]
     given = _bundle_of(request)
     _check_language(context, name, python=not decode(given).manifest)  # before anything runs it
     plan = _plan_of(request["plan"])
     before = directory.find_space(name)
-    deployed = context.pump.bundle(before.code_hash) if before is not None else None
+    deployed = context.core.bundle(before.code_hash) if before is not None else None
     load = context.code.loader.load
     bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
     _check_releases(context, bundle)
@@ -91,7 +91,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     }
     answer = await _propose(context, message, bundle)
     await wait_until_known(context, answer["version"], program.code_hash)  # here it is already, while `program` is held
-    space = _space_row(context.pump, directory.space(name))
+    space = _space_row(context.core, directory.space(name))
     return {"space": space, "changed": answer["changed"], **told}
 
 
@@ -102,7 +102,7 @@ async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
         return await send("deploy", message | {"bundle": base64.b64encode(bundle).decode()})
     parts = [bundle[at : at + PART_BYTES_MAX] for at in range(0, len(bundle), PART_BYTES_MAX)]
     message = message | {"parts": [bundle_hash(part).hex() for part in parts]}
-    if {bundle_hash(part) for part in parts} <= set(context.pump.directory.decisions.parts):
+    if {bundle_hash(part) for part in parts} <= set(context.core.directory.metadata.parts):
         with suppress(InvalidBundle):  # a new leader may have the decisions from a snapshot, and not the parts
             return await send("deploy_parts", message)  # the caller comes again, because the leader still compiled
     for part in parts:
@@ -125,7 +125,7 @@ def _check_releases(context: AdminContext, bundle: bytes) -> None:
 
 def _check_language(context: AdminContext, space: str, *, python: bool) -> None:
     """Raises InvalidBundle for code in Python where operators allow none."""
-    if python and space in context.pump.directory.decisions.wasm_only:
+    if python and space in context.core.directory.metadata.wasm_only:
         raise InvalidBundle(
             f"language: space {space} takes WebAssembly only, because Python would run in the processes of the nodes; "
             f"write it in another language (moot new --help), or ask an operator: moot space settings {space} --reset code",
@@ -170,7 +170,7 @@ def _other_space(context: AdminContext, space: Space, newest: Program, after: Pr
     had, has = document_place(newest), document_place(after)
     if had == has:
         return ""
-    free = next(name for number in count(2) if context.pump.directory.find_space(name := f"{space.name}{number}") is None)
+    free = next(name for number in count(2) if context.core.directory.find_space(name := f"{space.name}{number}") is None)
     return (
         f" if {has} shall replace {had}, which {space.deployed_by} deployed there; or else deploy it under another name, "
         f"such as {free}"
@@ -179,7 +179,7 @@ def _other_space(context: AdminContext, space: Space, newest: Program, after: Pr
 
 async def _programs(context: AdminContext, *codes: bytes) -> list[Program]:
     """Deployed code, which this node may have to compile first."""
-    return await context.code.run_long(lambda: [context.pump.directory.program(code) for code in codes])
+    return await context.code.run_long(lambda: [context.core.directory.program(code) for code in codes])
 
 
 def _predecessors(space: Space, code: bytes) -> list[bytes]:
@@ -194,7 +194,7 @@ async def _pending_handlers(context: AdminContext, space: str, handlers: frozens
     ClusterError when one does not answer: its documents may need them.
     """
     found: set[str] = set()
-    for shard in context.pump.router.map.shards:
+    for shard in context.core.router.map.shards:
         if shard.shard != SYSTEM_SHARD and found != handlers:
             request = FindPendingRequest(shard.shard, space, tuple(sorted(handlers)), shard.end)
             response = await context.leaders.call(FIND_PENDING, shard.shard, request)
@@ -204,7 +204,7 @@ async def _pending_handlers(context: AdminContext, space: str, handlers: frozens
 
 async def find_pending_as_leader(context: AdminContext, request: FindPendingRequest) -> FindPendingResponse:
     """Raises NotLeader or Unavailable. All handlers are named when not every document could be looked at."""
-    replica = _whole_replica(context.pump, request)
+    replica = _whole_replica(context.core, request)
     wanted = frozenset(request.handlers)
     found = context.loop.run_long(lambda: pending(replica.cache, request.space, wanted))
     return FindPendingResponse(tuple(sorted(found.handlers if found.complete else wanted)))
@@ -213,7 +213,7 @@ async def find_pending_as_leader(context: AdminContext, request: FindPendingRequ
 async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan) -> list[str]:
     """Those of `fields` in which a document that the plan includes holds a value. If the leader of a shard cannot say, all."""
     found: set[str] = set()
-    for shard in context.pump.router.map.shards:
+    for shard in context.core.router.map.shards:
         if shard.shard != SYSTEM_SHARD and len(found) < len(fields):
             wanted = tuple(name for name in fields if name not in found)
             request = FindHeldRequest(shard.shard, space, wanted, plan.keys, plan.prefix, plan.percent, shard.end)
@@ -229,15 +229,15 @@ async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -
     plan = Plan(request.keys, request.prefix, request.percent)
     search = HeldValues(request.space, frozenset(request.fields), plan)
     while not search.complete:
-        replica = _whole_replica(context.pump, request)
+        replica = _whole_replica(context.core, request)
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
         await asyncio.sleep(0)
     return FindHeldResponse(tuple(sorted(search.found)))
 
 
-def _whole_replica(pump: Pump, request: FindPendingRequest | FindHeldRequest) -> ShardReplica:
+def _whole_replica(core: NodeCore, request: FindPendingRequest | FindHeldRequest) -> ShardReplica:
     """The replica to search. Raises NotLeader, and Unavailable if it has given documents to a shard that nobody will ask."""
-    replica = serving_replica(pump, ShardId(request.shard_id))
+    replica = serving_replica(core, ShardId(request.shard_id))
     if replica.shard.end < request.end:
         raise Unavailable(f"shard {request.shard_id} was just split", retry_after_ms=200)
     return replica
@@ -250,18 +250,18 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
     and needs both for that. A node that was restarted compiles code only when it needs it.
     """
     await context.system_document.wait_for_version(version)
-    pump = context.pump
-    compilations, versions = pump.directory.compilations, pump.decision_sync.versions
+    core = context.core
+    compilations, versions = core.directory.compilations, core.metadata_sync.versions
     for _ in range(KNOWN_WAIT_MS // KNOWN_POLL_MS):
-        told = all(versions.get(node, 0) >= version for node in pump.connected)
-        if told and (not code or all(compilations.has(node, code) for node in (pump.node, *pump.connected))):
+        told = all(versions.get(node, 0) >= version for node in core.connected)
+        if told and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
             return
         await asyncio.sleep(KNOWN_POLL_MS / 1000)
 
 
 async def roll_back_space(context: AdminContext, request: Row) -> Row:
     """AdminService.RollbackSpace. Raises InvalidRequest when there is no earlier deployment."""
-    directory = context.pump.directory
+    directory = context.core.directory
     space = directory.space(request["space"])
     before = space.behind()
     if before is None:
@@ -271,22 +271,22 @@ async def roll_back_space(context: AdminContext, request: Row) -> Row:
     returns = goes_back(newest, target)
     dropped = fields_dropped(newest, target) if returns else ()
     if dropped and request["keep_fields"]:
-        row = _space_row(context.pump, space)
+        row = _space_row(context.core, space)
         return {"space": row, "returns": returns, "fields_dropped": list(dropped), "held_back": True}
     message = {"space": space.name, "returns": returns, "expected": space.deployments}
     answer = await context.system_document.send("rollback", message)
     await wait_until_known(context, answer["version"], before.code_hash)
-    row = _space_row(context.pump, directory.space(space.name))
+    row = _space_row(context.core, directory.space(space.name))
     return {"space": row, "returns": returns, "fields_dropped": list(dropped)}
 
 
 async def retry_upgrades(context: AdminContext, request: Row) -> Row:
     """AdminService.RetryUpgrades."""
-    directory = context.pump.directory
+    directory = context.core.directory
     space = directory.space(request["space"])
     answer = await context.system_document.send("retry", {"space": space.name})
     await context.system_document.wait_for_version(answer["version"])
-    return {"space": _space_row(context.pump, directory.space(space.name))}
+    return {"space": _space_row(context.core, directory.space(space.name))}
 
 
 # -- showing -------------------------------------------------------------------------------------------------------------
@@ -294,17 +294,17 @@ async def retry_upgrades(context: AdminContext, request: Row) -> Row:
 
 async def list_spaces(context: AdminContext, request: Row) -> Row:
     """AdminService.ListSpaces."""
-    spaces = context.pump.directory.decisions.spaces
+    spaces = context.core.directory.metadata.spaces
     checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not pass it on
     exposures = [row for space in checked for row in await _exposures(context, space)]
-    return {"spaces": [_space_row(context.pump, space) for space in spaces], "exposures": exposures}
+    return {"spaces": [_space_row(context.core, space) for space in spaces], "exposures": exposures}
 
 
 async def _exposures(context: AdminContext, space: Space) -> list[Row]:
     """What the codes that documents of a space can stay on may expose. Code that this node lacks is left out."""
     found: list[str] = []
     for deployment in reversed([each for each in space.walked if not each.withdrawn]):
-        bundle = context.pump.bundle(deployment.code_hash)
+        bundle = context.core.bundle(deployment.code_hash)
         if bundle is not None and format_of(bundle) < RESOLVING_SEMANTICS:
             (program,) = await _programs(context, deployment.code_hash)
             found += program.declaration.exposures if isinstance(program, DocumentProgram) else []
@@ -315,19 +315,19 @@ async def _exposures(context: AdminContext, space: Space) -> list[Row]:
 
 async def get_space(context: AdminContext, request: Row) -> Row:
     """AdminService.GetSpace. Documents are counted in the shards that this node leads."""
-    pump = context.pump
-    space = pump.directory.space(request["space"])
+    core = context.core
+    space = core.directory.space(request["space"])
     (program,) = await _programs(context, space.code_hash)
     counts: dict[bytes, int] = {}
     failed: list[Row] = []
-    for live in _documents_led(pump, space.name):
+    for live in _documents_led(core, space.name):
         counts[live.code_hash] = counts.get(live.code_hash, 0) + 1
         if live.upgrade_failed and len(failed) < FAILED_LISTED_MAX:
             failed.append({"document": {"space": live.id.space, "key": live.id.key}, "code_hash": live.code_hash})
     return {
-        "space": _space_row(pump, space),
+        "space": _space_row(core, space),
         "schema": msgspec.json.encode(program.schema()),
-        "settings": given_settings(pump.directory.settings.by_space.get(space.name)),
+        "settings": given_settings(core.directory.settings.by_space.get(space.name)),
         "timeline": [_deployment_row(each) for each in space.walked],
         "documents": [{"code_hash": code, "documents": counts[code]} for code in sorted(counts)],
         "failed_upgrades": failed,
@@ -336,20 +336,20 @@ async def get_space(context: AdminContext, request: Row) -> Row:
 
 async def get_bundle(context: AdminContext, request: Row) -> Row:
     """AdminService.GetBundle."""
-    bundle = context.pump.bundle(request["code_hash"])
+    bundle = context.core.bundle(request["code_hash"])
     if bundle is None:
         raise InvalidRequest(f"this node has no code {request['code_hash'].hex()}")
     return {"bundle": bundle}
 
 
-def _documents_led(pump: Pump, space: str) -> Iterable[LiveDocument]:
-    for replica in pump.replicas.values():
+def _documents_led(core: NodeCore, space: str) -> Iterable[LiveDocument]:
+    for replica in core.replicas.values():
         if replica.serves:
             yield from (live for live in replica.cache.living() if live.id.space == space)
 
 
-def _space_row(pump: Pump, space: Space) -> Row:
-    bundle = pump.bundle(space.code_hash)
+def _space_row(core: NodeCore, space: Space) -> Row:
+    bundle = core.bundle(space.code_hash)
     return {
         "name": space.name,
         "code_hash": space.code_hash,

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import HandlerRefused, InvalidSplit
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.admin.context import AdminContext, Row, find_shard, serving_replica, to_row
 from cluster.node.admin.leader_messages import FIND_MIDDLE, FindMiddleRequest, FindMiddleResponse, ShardContent
-from cluster.pump.pump import Pump
 from cluster.shard.size_estimate import SizeEstimate
 from cluster.shard.system.program import SPLIT_CHANNEL
 from cluster.shardmap.map import Split
@@ -32,37 +32,37 @@ async def split_shard(context: AdminContext, request: Row) -> Row:
     Raises UnknownShard or InvalidSplit, with nothing changed; NotLeader while the shard has no leader to find the middle;
     OutcomeUnknown when the plan may have been made.
     """
-    pump = context.pump
-    shard = find_shard(pump.router.map, request["shard_id"]).shard
+    core = context.core
+    shard = find_shard(core.router.map, request["shard_id"]).shard
     at = request["at"]
     content: Row | None = None
     if at is None and shard != SYSTEM_SHARD:
-        existing = pump.router.map.planned_split(shard)
+        existing = core.router.map.planned_split(shard)
         if existing is not None:
-            return _split_row(pump, existing, changed=False)
+            return _split_row(core, existing, changed=False)
         middle = await context.leaders.call(FIND_MIDDLE, shard, FindMiddleRequest(shard))
         at = middle.at
         content = to_row(middle.content) if middle.content is not None else None
     if request["dry_run"] or at is None:
-        plan_split(pump.router.map.state, shard, at or 0)
-        return {**_split_row(pump, Split(shard, at, ShardId(0)), changed=False), "content": content}
+        plan_split(core.router.map.state, shard, at or 0)
+        return {**_split_row(core, Split(shard, at, ShardId(0)), changed=False), "content": content}
     split, changed = await _plan_split(context, shard, at)
-    return {**_split_row(pump, split, changed=changed), "content": content}
+    return {**_split_row(core, split, changed=changed), "content": content}
 
 
 async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[Split, bool]:
     """The split of `shard` at `at`, planned or done, and whether this call planned it. Raises InvalidSplit."""
-    pump = context.pump
-    known = _known_split(pump, shard, at)
+    core = context.core
+    known = _known_split(core, shard, at)
     if known is not None:
         return known, False
-    plan_split(pump.router.map.state, shard, at)  # refuses what is invalid before the system document is asked
+    plan_split(core.router.map.state, shard, at)  # refuses what is invalid before the system document is asked
     try:
         answer = await context.system_document.send(SPLIT_CHANNEL, {"shard": shard, "at": at})
     except HandlerRefused as error:
         for _ in range(MAP_POLLS_MAX):  # another caller may have planned it, and this node's map be older than that
             await asyncio.sleep(MAP_POLL_MS / 1000)
-            known = _known_split(pump, shard, at)
+            known = _known_split(core, shard, at)
             if known is not None:
                 return known, False
         raise InvalidSplit(error.message) from None
@@ -70,19 +70,19 @@ async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[S
     return Split(shard, at, ShardId(answer["child"])), answer["changed"]
 
 
-def _known_split(pump: Pump, shard: ShardId, at: int) -> Split | None:
+def _known_split(core: NodeCore, shard: ShardId, at: int) -> Split | None:
     """The split of `shard` at `at` if this node's map has it, planned or done."""
-    existing = pump.router.map.planned_split(shard)
+    existing = core.router.map.planned_split(shard)
     if existing is not None:
         return existing if existing.at == at else None
-    known = pump.router.map
+    known = core.router.map
     child = next((each for each in known.shards if each.start == at and each.start), None)
     return Split(shard, at, child.shard) if child is not None and known.shard(shard).end == at else None
 
 
-def _split_row(pump: Pump, split: Split, *, changed: bool) -> Row:
-    leader = pump.routes.leader
-    child = pump.router.map.get(split.child) if split.child else None
+def _split_row(core: NodeCore, split: Split, *, changed: bool) -> Row:
+    leader = core.routes.leader
+    child = core.router.map.get(split.child) if split.child else None
     return {
         "shard_id": split.shard,
         "at": split.at,
@@ -96,11 +96,11 @@ def _split_row(pump: Pump, split: Split, *, changed: bool) -> Row:
 
 async def find_middle_as_leader(context: AdminContext, request: FindMiddleRequest) -> FindMiddleResponse:
     """The key hash that halves a shard by size. Raises NotLeader or InvalidSplit."""
-    pump = context.pump
-    shard = find_shard(pump.router.map, request.shard_id)
+    core = context.core
+    shard = find_shard(core.router.map, request.shard_id)
     estimate = SizeEstimate()
     while not estimate.complete and estimate.bytes < SAMPLE_BYTES_MAX:
-        replica = serving_replica(pump, shard.shard)
+        replica = serving_replica(core, shard.shard)
         estimate.take(replica.stored.read(replica.cache.generation, estimate.after, READ_BYTES))
         await asyncio.sleep(0)
     if shard.end - shard.start < 2:

@@ -16,6 +16,8 @@ from statistics import median
 
 import cluster
 from cluster.config import address_text
+from cluster.core.node_core import NodeCore
+from cluster.core.replicas.lagging import Lagging
 from cluster.gossip.messages import Load, State
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
@@ -26,8 +28,6 @@ from cluster.node.admin.shards import shards_changing
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.resource_usage import MEBIBYTE
 from cluster.placement.tolerance import Tolerance, Voters
-from cluster.pump.pump import Pump
-from cluster.pump.replicas.lagging import Lagging
 from cluster.raft.messages import Configuration
 
 LAGGING_SHOWN_MAX = 100
@@ -38,29 +38,29 @@ UNREADABLE_SHOWN_MS = 60_000.0
 
 async def get_status(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.GetStatus."""
-    pump = context.pump
+    core = context.core
     nodes = context.nodes()
-    shards = pump.router.map.shards
+    shards = core.router.map.shards
     alive = {node.node for node in nodes if node.state is State.ALIVE}
     leaderless, under_replicated = [], []
     async for shard in in_pieces(shards):
-        if not pump.routes.is_led(shard.shard):
+        if not core.routes.is_led(shard.shard):
             leaderless.append(shard.shard)
         if not alive.issuperset([place.node for place in shard.replicas]):
             under_replicated.append(shard.shard)
     maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
     problems = peer_problems(context)
-    voters = [each async for each in in_pieces(voters_by_shard(pump))]
+    voters = [each async for each in in_pieces(voters_by_shard(core))]
     tolerance = Tolerance(voters, alive)
     stopped = set(tolerance.stopped)
     no_help = {each.node for each in lagging} | set(context.peer_refusals())
     useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count for a majority
-    ahead_ms, right_in_ms = await documents_ahead(pump)
-    served = not leaderless and not under_replicated and pump.directory.decisions.version > 0
+    ahead_ms, right_in_ms = await documents_ahead(core)
+    served = not leaderless and not under_replicated and core.directory.metadata.version > 0
     return {
         "cluster_id": context.cluster_id,
-        "node_id": pump.node,
+        "node_id": core.node,
         "version": cluster.__version__,
         "python_version": platform.python_version(),
         "nodes_alive": len(alive),
@@ -72,27 +72,27 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voters_missing": sorted(
             {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
         ),
-        "recovery_unfinished": sorted(pump.recovery.unfinished(pump.routes.is_led)),
-        "shards_reserved": pump.recovery.reserved,
+        "recovery_unfinished": sorted(core.recovery.unfinished(core.routes.is_led)),
+        "shards_reserved": core.recovery.reserved,
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
-        "copies_wanted": pump.directory.decisions.placement.replication_factor,
+        "copies_wanted": core.directory.metadata.placement.replication_factor,
         "failure_domains": _failure_domains(nodes, tolerance),
-        "shard_map_version": pump.router.map.version,
+        "shard_map_version": core.router.map.version,
         "healthy": served and not lagging and not problems,
-        "documents_in_memory": sum(len(replica.cache) for replica in pump.replicas.values()),
+        "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
-        "shards_changing": shards_changing(pump),
+        "shards_changing": shards_changing(core),
         "maintenance": to_row(maintenance) if maintenance is not None else None,
         "replicas_lagging": [
-            {"shard_id": each.shard, "node_id": each.node, "last_index": each.last, "for_ms": int(pump.now_ms - each.since_ms)}
+            {"shard_id": each.shard, "node_id": each.node, "last_index": each.last, "for_ms": int(core.now_ms - each.since_ms)}
             for each in lagging[:LAGGING_SHOWN_MAX]
         ],
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
-        "archive": _archive_progress(pump),
-        "alarms_held": pump.directory.decisions.held_alarms.unreleased,
+        "archive": _archive_progress(core),
+        "alarms_held": core.directory.metadata.held_alarms.unreleased,
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
@@ -101,11 +101,11 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
 
 async def list_nodes(context: AdminContext, request: Row) -> Row:
     """AdminService.ListNodes."""
-    pump = context.pump
-    shards = pump.router.map.shards
-    led = Counter([pump.routes.leader(shard.shard) async for shard in in_pieces(shards)])
+    core = context.core
+    shards = core.router.map.shards
+    led = Counter([core.routes.leader(shard.shard) async for shard in in_pieces(shards)])
     held = Counter([place.node for shard in shards for place in shard.replicas])
-    clocks = _clocks_ahead_ms(pump)
+    clocks = _clocks_ahead_ms(core)
     rows = [
         {
             "node_id": node.node,
@@ -130,9 +130,9 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
 async def get_counters(context: AdminContext, request: Row) -> Row:
     """AdminService.GetCounters."""
     return {
-        "node_id": context.pump.node,
-        "boot_generation": context.pump.liveness.generation,
-        "metrics": {name: value for name, value in (await context.figures()).items() if not math.isnan(value)},
+        "node_id": context.core.node,
+        "boot_generation": context.core.liveness.generation,
+        "metrics": {name: value for name, value in (await context.node_metrics()).items() if not math.isnan(value)},
         "calls": [{"at_most_us": round(ms * 1000), "count": count} for ms, count in context.times.ranges()],
     }
 
@@ -144,7 +144,7 @@ async def explain_node(context: AdminContext, request: Row) -> Row:
 
 def lagging_replicas(context: AdminContext) -> list[Lagging]:
     """Replicas that lack entries of their leader here and do not take them, although their nodes are alive."""
-    found = context.pump.lagging.found(context.pump.now_ms)
+    found = context.core.lagging.found(context.core.now_ms)
     if not found:
         return []
     alive = {node.node for node in context.nodes() if node.state is State.ALIVE}
@@ -153,21 +153,21 @@ def lagging_replicas(context: AdminContext) -> list[Lagging]:
 
 def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
     """Nodes with which this one has no common language, and why: another release, other secrets, or a mistake in either."""
-    pump = context.pump
+    core = context.core
     problems = [
         (node, f"one refuses the connection of the other ({refusal})") for node, refusal in context.peer_refusals().items()
     ]
-    for node, frames in pump.unreadable.items():
-        if pump.now_ms - frames.last_ms < UNREADABLE_SHOWN_MS and node not in pump.barred:
+    for node, frames in core.unreadable.items():
+        if core.now_ms - frames.last_ms < UNREADABLE_SHOWN_MS and node not in core.barred:
             problems.append((node, f"{frames.total} of its messages could not be read, the last because {frames.why}"))
     return sorted(problems)
 
 
-def voters_by_shard(pump: Pump) -> Iterator[tuple[ShardId, Voters]]:
+def voters_by_shard(core: NodeCore) -> Iterator[tuple[ShardId, Voters]]:
     """The nodes whose votes each shard needs, by the newest configuration that this node knows."""
     known: dict[object, Voters] = {}
-    for shard in pump.router.map.shards:
-        replica = pump.replicas.get(shard.shard)
+    for shard in core.router.map.shards:
+        replica = core.replicas.get(shard.shard)
         newer = replica is not None and replica.raft.configured_index >= shard.configured and replica.raft.configuration.places
         source = replica.raft.configuration if replica is not None and newer else shard.replicas
         voters = known.get(source)
@@ -186,7 +186,7 @@ def _voters_of(configuration: Configuration) -> Voters:
 
 def current_maintenance(context: AdminContext) -> Maintenance | None:
     """The node that is under maintenance now, if there is one."""
-    settings = context.pump.directory.decisions.placement
+    settings = context.core.directory.metadata.placement
     node = settings.maintained(context.wall_ms())
     return None if node is None else Maintenance(node, settings.maintenance_until_ms)
 
@@ -195,32 +195,32 @@ def resource_usage_row(load: Load | None) -> Row | None:
     """Disk and memory as a node gossiped them; None if it did not send all figures."""
     if load is None:
         return None
-    figures = {
+    node_metrics = {
         "disk_free_bytes": load.disk_free_mib,
         "disk_free_bytes_min": load.disk_free_mib_min,
         "memory_bytes": load.memory_mib,
         "memory_free_bytes": load.memory_free_mib,
     }
-    known = {name: figure * MEBIBYTE for name, figure in figures.items() if figure is not None}
-    return known | {"files_short": load.files_short} if len(known) == len(figures) else None
+    known = {name: figure * MEBIBYTE for name, figure in node_metrics.items() if figure is not None}
+    return known | {"files_short": load.files_short} if len(known) == len(node_metrics) else None
 
 
-def _clocks_ahead_ms(pump: Pump) -> Mapping[NodeId, int]:
+def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
     """How far each clock is ahead of the median. Measured against its own clock, a node that is off would blame all others."""
-    ahead_ms = pump.clocks.peers_ahead_ms()
+    ahead_ms = core.clocks.peers_ahead_ms()
     if not ahead_ms:
         return {}
     median_ms = median([0.0, *ahead_ms.values()])
-    return {node: round(ms - median_ms) for node, ms in {**ahead_ms, pump.node: 0.0}.items()}
+    return {node: round(ms - median_ms) for node, ms in {**ahead_ms, core.node: 0.0}.items()}
 
 
-def _archive_progress(pump: Pump) -> Row | None:
+def _archive_progress(core: NodeCore) -> Row | None:
     """What this node ships to the archive; None if it has none."""
-    archiver = pump.archiver
+    archiver = core.archiver
     if archiver is None:
         return None
     return {
-        "lag_ms": round(archiver.lag_ms(pump.now_ms)),
+        "lag_ms": round(archiver.lag_ms(core.now_ms)),
         "trouble": archiver.trouble,
         "ended": archiver.ended,
         "shards_cut": sorted(archiver.cut),
@@ -228,7 +228,7 @@ def _archive_progress(pump: Pump) -> Row | None:
         "keeps_versions": archiver.uploads.keeps_versions,
         "replaces": archiver.uploads.replaces,
         "lacks_files": archiver.files.behind,
-        "files_to_fetch": len(pump.directory.files.away),
+        "files_to_fetch": len(core.directory.files.away),
         "archive_id": archiver.identity.id.hex(),
         "unidentified": not archiver.identity.id,
         "shards_without_packs": sorted(archiver.without_packs),
@@ -243,7 +243,7 @@ def _secrets_status(context: AdminContext) -> Row | None:
     """Which secrets this node has; None in a plain cluster."""
     if context.security is None or context.security.secrets is None:
         return None
-    wanted, number = context.pump.directory.decisions.access.secrets, context.security.secrets.number
+    wanted, number = context.core.directory.metadata.access.secrets, context.security.secrets.number
     told = {"number": number, "wanted": wanted.number, "made_by": wanted.made_by}
     return {**told, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 

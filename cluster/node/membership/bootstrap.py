@@ -27,6 +27,8 @@ import msgspec
 
 import cluster
 from cluster.config import InitialNode, NodeConfig, is_wildcard, split_address
+from cluster.core import node_metadata
+from cluster.core.deploy.metadata import read_metadata
 from cluster.errors import (
     ClockSkewed,
     ClusterError,
@@ -54,10 +56,8 @@ from cluster.node.membership.data_directory import (
 )
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.open_files import open_files
-from cluster.pump import node_metadata
-from cluster.pump.deploy.decisions import read_decisions
 from cluster.session.failures import error_of
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
 from cluster.shardmap.nodes import Nodes
@@ -158,7 +158,7 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
         credentials = await _ask_to_start(config, path, cluster_file, credentials)
     _check_initial_nodes(config, cluster_file)
     engine, opened = _open(config, cluster_file)
-    found = await _with_decisions(config, path, Bootstrap(config, cluster_file, engine, opened, credentials))
+    found = await _with_metadata(config, path, Bootstrap(config, cluster_file, engine, opened, credentials))
     if credentials is None and (config.secrets_file or config.init == "secure"):
         _log.warning(
             "%(path)s began without secrets, so this cluster stays plain; a secure one needs new directories",
@@ -289,7 +289,7 @@ def _open(config: NodeConfig, cluster_file: ClusterFile, joined: bytes = b"") ->
     )
 
 
-async def _with_decisions(config: NodeConfig, path: Path, opened: Bootstrap) -> Bootstrap:
+async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> Bootstrap:
     """Make sure that the store has decisions to start from. Raises NodeRemoved if they say that this node was removed, and
     StorageDamaged if its cluster is secure and its secrets are missing: as a plain node it would let everybody in.
 
@@ -297,12 +297,12 @@ async def _with_decisions(config: NodeConfig, path: Path, opened: Bootstrap) -> 
     shards are.
     """
     known = node_metadata.directory(opened.engine)
-    decisions = read_decisions(known) if known is not None else Decisions()
-    own = registry.find(decisions.nodes, config.node_id)
+    metadata = read_metadata(known) if known is not None else ClusterMetadata()
+    own = registry.find(metadata.nodes, config.node_id)
     if own is not None and not own.belongs:
         opened.engine.close()
         raise NodeRemoved(f"node {own.node} was removed from the cluster for good", node=own.node)
-    if decisions.access.secure and opened.credentials is None:
+    if metadata.access.secure and opened.credentials is None:
         opened.engine.close()
         raise StorageDamaged(
             f"this node belongs to a secure cluster, and its secrets are missing: put {path / SECRETS} back as it was, or "
@@ -333,7 +333,7 @@ class JoinAnswer:
     """What a node of the cluster answered. encoded: the decisions as they came. secrets: for a node that lacks them."""
 
     cluster_id: bytes
-    decisions: Decisions
+    metadata: ClusterMetadata
     encoded: bytes
     secrets: str = field(default="", repr=False)
 
@@ -375,10 +375,10 @@ async def _join(config: NodeConfig, path: Path, cluster_file: ClusterFile | None
             )
     if answer is None:
         answer = await _ask(addresses, config, identity.cluster_id, identity, credentials)
-    decisions = answer.decisions
-    peers = as_initial_nodes(decisions.nodes)
-    shard_count = max(1, len(decisions.shard_map.shards) - 1) if decisions.shard_map is not None else 1
-    cluster_file = ClusterFile(answer.cluster_id, (), shard_count, decisions.placement.replication_factor, peers)
+    metadata = answer.metadata
+    peers = as_initial_nodes(metadata.nodes)
+    shard_count = max(1, len(metadata.shard_map.shards) - 1) if metadata.shard_map is not None else 1
+    cluster_file = ClusterFile(answer.cluster_id, (), shard_count, metadata.placement.replication_factor, peers)
     claim(path, identity, answer.cluster_id)
     store_cluster_file(path, cluster_file)
     _log.info(
@@ -478,7 +478,7 @@ def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: b
         raise Unavailable(f"{address} answers what this release does not understand") from None
     if cluster_id and found != cluster_id:
         raise WrongCluster(f"{address} belongs to cluster {found.hex()}", found=found.hex())
-    return JoinAnswer(found, read_decisions(answer.decisions), answer.decisions, answer.secrets)
+    return JoinAnswer(found, read_metadata(answer.metadata), answer.metadata, answer.secrets)
 
 
 async def _ask_to_start(
@@ -547,9 +547,9 @@ async def _ask_to_start(
 
 def most_agreed(answers: Sequence[JoinAnswer]) -> tuple[JoinAnswer, int]:
     """What most nodes say about the secrets that count, and how many. If that is undecided, one that has newer ones to give."""
-    counts = Counter(each.decisions.access.secrets for each in answers)
-    found = max(answers, key=lambda each: (counts[each.decisions.access.secrets], bool(each.secrets)))
-    return found, counts[found.decisions.access.secrets]
+    counts = Counter(each.metadata.access.secrets for each in answers)
+    found = max(answers, key=lambda each: (counts[each.metadata.access.secrets], bool(each.secrets)))
+    return found, counts[found.metadata.access.secrets]
 
 
 # -- addresses of the other nodes ----------------------------------------------------------------------------------------

@@ -12,9 +12,9 @@ import asyncio
 import os
 from typing import Final
 
+from cluster.core.node_core import NodeCore
 from cluster.errors import IdentityFenced
 from cluster.ids import NodeId
-from cluster.pump.pump import Pump
 
 LOOK_S: Final = 0.05
 LOOKS_MAX: Final = 30
@@ -27,15 +27,15 @@ def process_id(wall_ms: int) -> str:
     return f"{wall_ms:013}-{os.urandom(8).hex()}"
 
 
-async def check_not_running(pump: Pump, node: NodeId) -> None:
+async def check_not_running(core: NodeCore, node: NodeId) -> None:
     """Raise IdentityFenced if a process of `node` runs. It takes a moment to tell one that runs from one that just ended."""
-    if node == pump.node:
+    if node == core.node:
         raise _running(node)
-    heard, heard_ms = 0, pump.liveness.heard_ms(node)
+    heard, heard_ms = 0, core.liveness.heard_ms(node)
     for _ in range(LOOKS_MAX):
-        if node not in pump.connected:
+        if node not in core.connected:
             return
-        latest_ms = pump.liveness.heard_ms(node)
+        latest_ms = core.liveness.heard_ms(node)
         if latest_ms > heard_ms:
             heard, heard_ms = heard + 1, latest_ms
             if heard == HEARD_MIN:

@@ -57,7 +57,7 @@ class Credentials:
 
     def renewed(self, path: Path, answer: JoinAnswer) -> Credentials:
         """With the secrets that another node has sent, if it has. See `with_newer`."""
-        secrets = read_newer(answer.secrets, answer.decisions.access.secrets) if answer.secrets else None
+        secrets = read_newer(answer.secrets, answer.metadata.access.secrets) if answer.secrets else None
         return self if secrets is None else self.with_newer(path, secrets)
 
     def with_newer(self, path: Path, secrets: Secrets) -> Credentials:

@@ -10,7 +10,7 @@
 
 One write-ahead log serves all shards, votes included. So damage to it is damage to every replica of the node, and none of them
 may vote or acknowledge again. But IDENTITY still has the directory's id and boot generation. So the node starts with an empty
-store that is marked blank, and its peers give it new replicas (`cluster.pump.replicas.lost_logs`). A directory that was wiped
+store that is marked blank, and its peers give it new replicas (`cluster.core.replicas.lost_logs`). A directory that was wiped
 has no IDENTITY either: it is a new one, and peers refuse it under the old name.
 
 Invariant: a boot generation is in IDENTITY before its process sends anything, so it is never used twice. A damaged store is set
@@ -27,6 +27,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cluster.core import node_metadata
+from cluster.core.deploy.metadata import read_metadata
 from cluster.durable_files import replace_file, sync_directory
 from cluster.errors import StorageDamaged, WrongCluster
 from cluster.ids import NodeId
@@ -34,8 +36,6 @@ from cluster.logs import log_event
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.power_loss import POWER_FILE
 from cluster.own_folders import keep_private
-from cluster.pump import node_metadata
-from cluster.pump.deploy.decisions import read_decisions
 from cluster.storage.format import NodeIdentity, begin_boot, ensure_format, load_identity, store_identity
 from cluster.storage.reserve import RESERVE_FILE
 
@@ -185,7 +185,7 @@ def _open(path: Path, settings: RocksSettings, node: NodeId) -> RocksEngine:
 def _has_only_copy(engine: RocksEngine, node: NodeId) -> bool:
     """Whether this node is the only voter of a shard, by the decisions that it has stored."""
     known = node_metadata.directory(engine)
-    shard_map = None if known is None else read_decisions(known).shard_map
+    shard_map = None if known is None else read_metadata(known).shard_map
     return shard_map is not None and any({place.node for place in each.replicas} == {node} for each in shard_map.shards)
 
 

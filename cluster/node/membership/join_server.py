@@ -24,6 +24,7 @@ import msgspec
 import cluster
 from cluster.access import NO_ACCESS, NodeAccess
 from cluster.config import InitialNode, is_wildcard
+from cluster.core.node_core import NodeCore
 from cluster.errors import (
     ClockSkewed,
     ClusterError,
@@ -42,9 +43,8 @@ from cluster.logs import log_event
 from cluster.node.membership.copies import check_not_running
 from cluster.node.membership.shared_secrets import SharedSecrets, may_give
 from cluster.node.system_document import SystemDocumentClient, refusal_of
-from cluster.pump.pump import Pump
 from cluster.session.failures import failure_of
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.system import nodes as requests
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import RegisteredNode, Standing
@@ -94,14 +94,14 @@ def register_message(node: RegisteredNode) -> dict[str, object]:
     }
 
 
-def required_version(decisions: Decisions) -> int:
+def required_version(metadata: ClusterMetadata) -> int:
     """The protocol version that every node must speak: older ones do not understand decisions about access, or run no code of
     a newer format.
     """
     return max(
-        ACCESS_PROTOCOL_VERSION if decisions.upgraded else PROTOCOL_VERSION_MIN,
-        BUNDLE_PROTOCOL_VERSIONS[decisions.bundle_format],
-        decisions.protocol,
+        ACCESS_PROTOCOL_VERSION if metadata.upgraded else PROTOCOL_VERSION_MIN,
+        BUNDLE_PROTOCOL_VERSIONS[metadata.bundle_format],
+        metadata.protocol,
     )
 
 
@@ -114,7 +114,7 @@ class JoinServer:
     def __init__(
         self,
         cluster_id: bytes,
-        pump: Pump,
+        core: NodeCore,
         system_document: SystemDocumentClient,
         clock_ms: Callable[[], int] = wall_ms,
         on_new_address: Callable[[RegisteredNode], None] = lambda node: None,
@@ -122,7 +122,7 @@ class JoinServer:
         secrets: SharedSecrets | None = None,
     ) -> None:
         self._cluster_id = cluster_id
-        self._pump = pump
+        self._core = core
         self._system_document = system_document
         self._clock_ms = clock_ms
         self._on_new_address = on_new_address
@@ -139,9 +139,9 @@ class JoinServer:
             registered = await self._register(introduction, invitation)
             if registered and secrets is not None:
                 _audit(introduction, "ok")
-            decisions = self._pump.directory.encode()
+            metadata = self._core.directory.encode()
             given = self._given(introduction, secrets, invited=registered and bool(invitation)) if secrets is not None else ""
-            return Introduced(self._cluster_id.hex(), decisions, self._clock_ms(), cluster.__version__, secrets=given)
+            return Introduced(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=given)
         except ClusterError as error:
             level = logging.DEBUG if error.retryable else logging.WARNING
             node, host = _printable(introduction.node), _printable(introduction.host)
@@ -181,18 +181,18 @@ class JoinServer:
         return await self._system_document.send("join", {name: node[name] for name in node if name != "do"} | more)
 
     def _access_of(self, node: str) -> NodeAccess:
-        return self._pump.directory.decisions.access.node(node) or NodeAccess(NodeId(node))
+        return self._core.directory.metadata.access.node(node) or NodeAccess(NodeId(node))
 
     def _has_old_nodes(self) -> bool:
         """Whether a node of the cluster may not know the channel `join`. Once that was used, they all do."""
-        decisions, versions = self._pump.directory.decisions, self._versions()
-        others = [each.node for each in decisions.nodes if each.belongs and each.node != self._pump.node]
-        return decisions.access == NO_ACCESS and any(versions.get(node, 0) < ACCESS_PROTOCOL_VERSION for node in others)
+        metadata, versions = self._core.directory.metadata, self._versions()
+        others = [each.node for each in metadata.nodes if each.belongs and each.node != self._core.node]
+        return metadata.access == NO_ACCESS and any(versions.get(node, 0) < ACCESS_PROTOCOL_VERSION for node in others)
 
     def _given(self, introduction: Introduction, secrets: SharedSecrets, *, invited: bool) -> str:
         """The secrets for a node that was let in and has none, or older ones; empty if it needs none."""
         lacks = invited or introduction.secrets < secrets.number
-        return secrets.text if lacks and may_give(secrets, self._pump.directory.decisions.access) else ""
+        return secrets.text if lacks and may_give(secrets, self._core.directory.metadata.access) else ""
 
     async def _check_proof(self, introduction: Introduction, proof: Proof | None, secrets: SharedSecrets) -> str:
         """Check that a node has the secrets of the cluster and its own key, or else an invitation. Returns the digest of
@@ -205,7 +205,7 @@ class JoinServer:
         name = proof.uri.rpartition("/")[2]
         if (name, proof.key.hex()) != (introduction.node, introduction.key):
             raise IdentityFenced(f"the certificate is that of {name}, not of {introduction.node}", node=name)
-        self._pump.directory.decisions.access.check_trusted(name)
+        self._core.directory.metadata.access.check_trusted(name)
         known = self._access_of(name).key
         if proof.counts(known):
             return ""
@@ -216,7 +216,7 @@ class JoinServer:
                 node=name,
             )
         if introduction.secrets > secrets.number:
-            raise Unavailable(f"{self._pump.node} has not got the newest secrets yet", retry_after_ms=200)
+            raise Unavailable(f"{self._core.node} has not got the newest secrets yet", retry_after_ms=200)
         raise InvitationInvalid(
             f"the secrets of {name} were replaced before it joined: give it those of a node that runs, or invite it: "
             "moot node invite"
@@ -231,9 +231,9 @@ class JoinServer:
         except ValueError:
             digest = ""
         for _ in range(INVITATION_LOOKS if secret else 1):
-            known = self._pump.directory.decisions.access.invitations
+            known = self._core.directory.metadata.access.invitations
             found = next((each for each in known if each.secret.hex() == digest), None)
-            if found is not None and found.admits(directory, self._pump.cluster_time.read(self._pump.now_ms)):
+            if found is not None and found.admits(directory, self._core.cluster_time.read(self._core.now_ms)):
                 return digest
             await asyncio.sleep(INVITATION_LOOK_S)  # another node may just have made it
         raise InvitationInvalid(
@@ -244,14 +244,14 @@ class JoinServer:
         """Register the node unless the registry has it as it is. Returns whether it was registered. Raises ClusterError."""
         self._check_release_and_cluster(introduction)
         newcomer = _node_of(introduction, self._clock_ms())
-        nodes = self._pump.directory.decisions.nodes
+        nodes = self._core.directory.metadata.nodes
         if not nodes:
             if introduction.cluster_id:
                 self._on_new_address(newcomer)
             raise Unavailable("this cluster is just being made", retry_after_ms=500)
         changed = registry.registered(nodes, newcomer) is not nodes
         if introduction.starting:
-            await check_not_running(self._pump, newcomer.node)
+            await check_not_running(self._core, newcomer.node)
             return False
         access = _access(introduction)
         announces = access != self._access_of(access.node) and (self._secrets is not None or not self._has_old_nodes())
@@ -266,7 +266,7 @@ class JoinServer:
             answer = await self.register(register_message(newcomer), access, invitation)
         except HandlerRefused as refused:
             # Another node was registered meanwhile. If this node knows that already, the next line raises the precise error.
-            registry.registered(self._pump.directory.decisions.nodes, newcomer)
+            registry.registered(self._core.directory.metadata.nodes, newcomer)
             error = refusal_of(refused)
             if isinstance(error, InvitationInvalid | IdentityFenced):
                 raise error from None
@@ -276,17 +276,17 @@ class JoinServer:
 
     def _check_release_and_cluster(self, introduction: Introduction) -> None:
         """Raises ReleaseMismatch or WrongCluster."""
-        version_min = required_version(self._pump.directory.decisions)
+        version_min = required_version(self._core.directory.metadata)
         if introduction.version_max < version_min or introduction.version_min > PROTOCOL_VERSION_MAX:
             raise ReleaseMismatch(
                 f"release {introduction.release} speaks protocol {introduction.version_min} to {introduction.version_max}, and "
-                f"{self._pump.node} with release {cluster.__version__} speaks {version_min} to "
+                f"{self._core.node} with release {cluster.__version__} speaks {version_min} to "
                 f"{PROTOCOL_VERSION_MAX}: start a release that is nearer to that of the cluster",
                 release=cluster.__version__,
             )
         if introduction.cluster_id not in ("", self._cluster_id.hex()):
             raise WrongCluster(
-                f"the data directory belongs to cluster {introduction.cluster_id}, and {self._pump.node} to "
+                f"the data directory belongs to cluster {introduction.cluster_id}, and {self._core.node} to "
                 f"{self._cluster_id.hex()}",
                 found=introduction.cluster_id,
             )
@@ -295,7 +295,7 @@ class JoinServer:
         """Raises ConfigurationInvalid if this node began alone and never said where it is reached: a newcomer would look for it
         on its own machine.
         """
-        own = registry.find(self._pump.directory.decisions.nodes, self._pump.node)
+        own = registry.find(self._core.directory.metadata.nodes, self._core.node)
         if own is not None and is_wildcard(own.host):
             raise ConfigurationInvalid(
                 f"node {own.node} listens on {own.host}, and nothing says where others reach it: set `advertise` on {own.node} "
@@ -309,7 +309,7 @@ class JoinServer:
         if abs(skew_ms) > SKEW_MS_MAX:
             ahead = "ahead of" if skew_ms > 0 else "behind"
             raise ClockSkewed(
-                f"its clock is {abs(skew_ms) / 1000:.1f} s {ahead} that of {self._pump.node}, and "
+                f"its clock is {abs(skew_ms) / 1000:.1f} s {ahead} that of {self._core.node}, and "
                 f"{SKEW_MS_MAX / 1000:.0f} s is the limit: set it (NTP), then start the node again",
                 skew_ms=skew_ms,
             )

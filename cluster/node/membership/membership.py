@@ -21,6 +21,7 @@ import msgspec
 
 from cluster.access import NodeAccess, SecretsInForce
 from cluster.config import InitialNode, NodeConfig, address_text
+from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, IdentityFenced, NodeRemoved, Unavailable
 from cluster.gossip.core import Gossip
 from cluster.gossip.messages import Address, Load, State, Tags
@@ -30,7 +31,6 @@ from cluster.node.membership.bootstrap import Introduce, configured_node, named_
 from cluster.node.membership.join_server import initial_registration, register_message, wall_ms
 from cluster.node.membership.relocated import Relocated
 from cluster.node.membership.shared_secrets import SharedSecrets, lacks_secrets
-from cluster.pump.pump import Pump
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import Nodes, RegisteredNode, Standing
 
@@ -95,7 +95,7 @@ class Membership:
         self,
         *,
         config: NodeConfig,
-        pump: Pump,
+        core: NodeCore,
         initial_nodes: tuple[InitialNode, ...],
         store: bytes,
         introduce: Introduce,
@@ -110,7 +110,7 @@ class Membership:
         secrets: SharedSecrets | None = None,
     ) -> None:
         self._config = config
-        self._pump = pump
+        self._core = core
         self._store = store
         self._introduce = introduce
         self._save_nodes = save_nodes
@@ -138,14 +138,14 @@ class Membership:
 
     def follow(self) -> None:
         """Dial the nodes that belong to the cluster and no others. Called at start and after every new decision."""
-        nodes, epoch = self.nodes, self._pump.directory.decisions.members_epoch
-        access = self._pump.directory.decisions.access
-        own = registry.find(nodes, self._pump.node)
+        nodes, epoch = self.nodes, self._core.directory.metadata.members_epoch
+        access = self._core.directory.metadata.access
+        own = registry.find(nodes, self._core.node)
         if own is not None and not own.belongs:
             self._fail(NodeRemoved(f"node {own.node} was removed from the cluster for good", node=own.node))
             return
         try:
-            access.check_trusted(self._pump.node)
+            access.check_trusted(self._core.node)
         except NodeRemoved as error:
             self._fail(error)
             return
@@ -155,7 +155,7 @@ class Membership:
             self._barred.set()
         if self._lacks_secrets:
             self._barred.set()
-        others, distrusted = [each for each in nodes if each.node != self._pump.node], access.distrusted
+        others, distrusted = [each for each in nodes if each.node != self._core.node], access.distrusted
         for each in others:
             if each.belongs and each.node not in distrusted:
                 self._transport.connect(each.node, *self._relocated.address_of(each))
@@ -168,14 +168,14 @@ class Membership:
         removed = [each.node for each in others if not each.belongs]
         if removed:
             self._gossip.remove(removed, epoch)
-        self._save_nodes(self._pump.directory.decisions.nodes)
+        self._save_nodes(self._core.directory.metadata.nodes)
 
     @property
     def drained(self) -> bool:
         """Whether this node should lead nothing."""
-        own = registry.find(self.nodes, self._pump.node)
+        own = registry.find(self.nodes, self._core.node)
         leaves = own is not None and own.standing in (Standing.DRAINING, Standing.DECOMMISSIONING)
-        return leaves or self._maintained == self._pump.node
+        return leaves or self._maintained == self._core.node
 
     @property
     def nodes_not_to_lead(self) -> frozenset[NodeId]:
@@ -184,7 +184,7 @@ class Membership:
 
     @property
     def _maintained(self) -> NodeId | None:
-        return self._pump.directory.decisions.placement.maintained(self._clock_ms())
+        return self._core.directory.metadata.placement.maintained(self._clock_ms())
 
     def on_barred(self, node: NodeId) -> None:
         """A peer refuses connections because it knows that this node was removed. `keep_registered` asks that peer at once,
@@ -215,9 +215,9 @@ class Membership:
                 await self._introduce_to_any(barring, wake)
             elif self._lacks_secrets:
                 await self._get_secrets(others, wake)
-            elif not self._introduced or not self._pump.connected or not self._announced:
+            elif not self._introduced or not self._core.connected or not self._announced:
                 self._introduced = await self._introduce_to_any(others, wake)
-            elif unanswering := [each for each in others if each.node in self._pump.unanswering]:
+            elif unanswering := [each for each in others if each.node in self._core.unanswering]:
                 await self._introduce_to_any(unanswering, wake)  # a recovery may have lost this node's registration
             self._warn_unless_announced()
             settled = self._introduced and not self._lacks_secrets
@@ -226,16 +226,16 @@ class Membership:
     @property
     def _others(self) -> list[RegisteredNode]:
         """The nodes to which this one introduces itself."""
-        left_out = {self._pump.node, *self._pump.directory.decisions.access.distrusted}
+        left_out = {self._core.node, *self._core.directory.metadata.access.distrusted}
         return [each for each in self.nodes if each.belongs and each.node not in left_out]
 
     @property
     def _wanted(self) -> SecretsInForce:
-        return self._pump.directory.decisions.access.secrets
+        return self._core.directory.metadata.access.secrets
 
     @property
     def _lacks_secrets(self) -> bool:
-        return lacks_secrets(self._secrets, self._pump.directory.decisions.access)
+        return lacks_secrets(self._secrets, self._core.directory.metadata.access)
 
     async def _get_secrets(self, others: list[RegisteredNode], wake: Callable[[], None]) -> None:
         """Ask for the newest secrets where they were made. That node may be gone, so ask some others too."""
@@ -247,7 +247,7 @@ class Membership:
     @property
     def _announced(self) -> bool:
         """Whether the cluster knows the key and the address for clients of this node."""
-        known = self._pump.directory.decisions.access.node(self._pump.node) or NodeAccess(self._pump.node)
+        known = self._core.directory.metadata.access.node(self._core.node) or NodeAccess(self._core.node)
         return self._access is None or known == self._access
 
     def _warn_unless_announced(self) -> None:
@@ -267,7 +267,7 @@ class Membership:
 
     async def _register_alone(self, register: Callable[[dict[str, object]], Awaitable[object]]) -> bool:
         config = self._config
-        if not self._pump.directory.decisions.nodes:
+        if not self._core.directory.metadata.nodes:
             return False
         own = msgspec.structs.replace(
             initial_registration(configured_node(config)),
@@ -275,7 +275,7 @@ class Membership:
             host_label=config.labels.get("host", ""),
             zone=config.labels.get("zone", ""),
         )
-        nodes = self._pump.directory.decisions.nodes
+        nodes = self._core.directory.metadata.nodes
         try:
             if registry.registered(nodes, own) is not nodes or not self._announced:
                 await register(register_message(own))
@@ -311,7 +311,7 @@ class Membership:
         ClusterError.
         """
         answer = await self._introduce(host, port)
-        if self._pump.decision_sync.take(answer.decisions):
+        if self._core.metadata_sync.take(answer.metadata):
             wake()
         if answer.secrets and self._secrets is not None and self._lacks_secrets:
             self._secrets.take(answer.secrets, self._wanted)
@@ -358,7 +358,7 @@ class Membership:
                 if clock_s() >= looked_s + RECHECK_S:
                     looked_s = clock_s()
                     self._try_other_addresses()
-                if self._introduced and self._pump.connected:
+                if self._introduced and self._core.connected:
                     continue
                 for place in sorted({*self._configured, *self._relocated.addresses} - refused):
                     if place not in asked or asked[place].done():
@@ -370,13 +370,13 @@ class Membership:
     def _try_other_addresses(self) -> None:
         """A node that is not reached at the address that it told may be back at the registered one."""
         for each in self._others:
-            self._relocated.look(each.node, reached=each.node in self._pump.connected)
+            self._relocated.look(each.node, reached=each.node in self._core.connected)
             self._transport.connect(each.node, *self._relocated.address_of(each))
 
     @property
     def nodes(self) -> tuple[RegisteredNode, ...]:
         """Every node that is or was in the cluster, as far as this one knows."""
-        return self._pump.directory.decisions.nodes or self._initial_nodes
+        return self._core.directory.metadata.nodes or self._initial_nodes
 
     def node_statuses(self) -> list[NodeStatus]:
         """The status of every node of the cluster. A node that gossip has never met is DEAD, and so is a stolen one at once:
@@ -388,12 +388,12 @@ class Membership:
         rows = [
             NodeStatus(own.node, own.address, own.tags, State.ALIVE, own.generation, registered.get(own.node), core.own_load)
         ]
-        met, access = {view.node for view in core.members()}, self._pump.directory.decisions.access
+        met, access = {view.node for view in core.members()}, self._core.directory.metadata.access
         distrusted = access.distrusted
         rows += [
             NodeStatus(each.node, _address(each), Tags(each.host_label, each.zone), State.DEAD, 0, each)
             for each in registered.values()
-            if each.node not in met and each.node != self._pump.node and each.belongs
+            if each.node not in met and each.node != self._core.node and each.belongs
         ]
         for view in core.members():
             known = registered.get(view.node)

@@ -14,10 +14,10 @@ from collections.abc import Generator
 from pathlib import Path
 
 from cluster.config import PEER_PORT_DEFAULT
+from cluster.core import node_metadata
 from cluster.ids import NodeId
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.node.membership.data_directory import open_directory
-from cluster.pump import node_metadata
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Plan, Restore
 from cluster.shardmap.nodes import RegisteredNode, Standing
@@ -44,9 +44,9 @@ def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, numb
         engine.flush()
     finally:
         engine.close()
-    if plan.decisions.access.secure:
+    if plan.metadata.access.secure:
         from cluster.security.secrets import Secrets, SecretsFolder
 
         SecretsFolder(path).store(Secrets.create())
-    shards, factor = len(plan.shard_map.shards) - 1, plan.decisions.placement.replication_factor
+    shards, factor = len(plan.shard_map.shards) - 1, plan.metadata.placement.replication_factor
     store_cluster_file(path, ClusterFile(cluster_id, (), shards, factor, ()))

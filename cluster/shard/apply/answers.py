@@ -25,9 +25,9 @@ from cluster.ids import Principal
 from cluster.session.failures import failure_of
 from cluster.session.operations import Failure, Operation, Reply
 from cluster.session.table import Answer, Verdict
-from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 Origin = tuple[StreamKey, int]
 """Who waits for a command's answer: the client stream, and the id of the operation there."""
@@ -86,7 +86,7 @@ def of_stranger(live: LiveDocument, who: Principal) -> PermissionDenied | None:
     return None if live.instance is None or live.instance.admits(who) else PermissionDenied(DENIED_BY[""])
 
 
-def deliver(origins: list[Origin], replies: dict[int, Reply], turn: Turn) -> None:
+def deliver(origins: list[Origin], replies: dict[int, Reply], turn: ReadyBuilder) -> None:
     """Put every reply into the turn, for the stream of its client."""
     waiting: StreamKey | None = None
     lane: list[Reply] = []
@@ -99,7 +99,7 @@ def deliver(origins: list[Origin], replies: dict[int, Reply], turn: Turn) -> Non
 def reply_to_verdict(
     operation: int,
     kind: int,
-    sent: Command | Operation,
+    sent: LogCommand | Operation,
     live: LiveDocument,
     verdict: Verdict,
     stored: Answer | None,

@@ -23,8 +23,8 @@ from cluster.errors import InvalidRequest, RejectedError
 from cluster.ids import DocumentId, LogIndex, Principal
 from cluster.shard.apply.run import Run
 from cluster.shard.model.decoders import of_json
-from cluster.shard.model.document import LiveDocument, Record
-from cluster.shard.model.entries import CHAIN_MARK_BYTES, Command, CommandKind
+from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, LogCommand
 from cluster.storage import refused_heals
 from cluster.storage.engine import Batch
 
@@ -45,10 +45,10 @@ class HealOrder(Struct, frozen=True, forbid_unknown_fields=True):
 order_of: Final = of_json(HealOrder, InvalidRequest, "the payload is not a heal")
 
 
-def command(document: DocumentId, majority: Record, epoch: int, reason: str) -> Command:
+def command(document: DocumentId, majority: DocumentCheckpoint, epoch: int, reason: str) -> LogCommand:
     """The command that moves replicas with the record `majority` to `epoch`."""
     payload = msgspec.json.encode(HealOrder(epoch, majority.chain[:CHAIN_MARK_BYTES].hex(), reason))
-    return Command(CommandKind.HEAL, *document, HEAL_CHANNEL, payload, HEALER, b"", 0, 0, majority.code_hash)
+    return LogCommand(CommandKind.HEAL, *document, HEAL_CHANNEL, payload, HEALER, b"", 0, 0, majority.code_hash)
 
 
 def check(live: LiveDocument, run: Run) -> None:
@@ -58,7 +58,7 @@ def check(live: LiveDocument, run: Run) -> None:
         raise RejectedError(f"{live.id} does not have the state that the majority agreed on")
 
 
-def note_refusals(live: LiveDocument, commands: Sequence[Command], index: LogIndex, batch: Batch) -> None:
+def note_refusals(live: LiveDocument, commands: Sequence[LogCommand], index: LogIndex, batch: Batch) -> None:
     """Store which heals a document has refused, given its commands in the entry that was just applied."""
     for each in commands:
         with suppress(InvalidRequest):  # every replica has refused that

@@ -26,7 +26,7 @@ from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
-from cluster.shard.model.entries import RULES, Command, CommandKind, Isolation
+from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 
 PRINCIPALS_KEPT_MAX = 4096
@@ -49,7 +49,7 @@ class RunningMarker(Protocol):
     found after the restart.
     """
 
-    def note(self, shard: int, index: int, offset: int, command: Command) -> None:
+    def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """This command runs next."""
         ...
 
@@ -73,7 +73,7 @@ class CommandRunner:
         cache: DocumentCache,
         directory: Directory,
         marker: RunningMarker,
-        report: Callable[[LiveDocument, Command, Outcome, Context], None],
+        report: Callable[[LiveDocument, LogCommand, Outcome, Context], None],
     ) -> None:
         self._shard = shard
         self._cache = cache
@@ -184,7 +184,7 @@ class CommandRunner:
             task.due.append(live)
 
     def _check_and_run(
-        self, live: LiveDocument, command: Command, offset: int, task: Task, digest: bytes, ran: Ran | None
+        self, live: LiveDocument, command: LogCommand, offset: int, task: Task, digest: bytes, ran: Ran | None
     ) -> tuple[Outcome, bytes] | None:
         """Run a command if the document takes it. Returns the outcome, and the digest of the payload that ran. Returns None if
         the document does not take it; then its client is answered.
@@ -240,7 +240,7 @@ class CommandRunner:
                     live.extend_chain(earlier)  # earlier commands belong to the old one
         return KINDS[command.kind].run(live, run), digest
 
-    def _sender(self, command: Command) -> Principal:
+    def _sender(self, command: LogCommand) -> Principal:
         """The sender. Raises InvalidName for a name that no leader should have logged. All replicas raise it alike."""
         sender = self._principals.get(command.principal)
         if sender is None:
@@ -263,7 +263,7 @@ def _isolate(live: LiveDocument, isolation: Isolation, offset: int, task: Task) 
     return outcome
 
 
-def _of_stranger(live: LiveDocument, command: Command) -> PermissionDenied | None:
+def _of_stranger(live: LiveDocument, command: LogCommand) -> PermissionDenied | None:
     """What the sender is told in place of another refusal, if the document does not admit who sends or deletes."""
     if command.kind not in (_SEND, _DELETE) or command.channel == ADDED_CHANNEL:
         return None
@@ -275,7 +275,7 @@ def _unchecked_code(live: LiveDocument, task: Task) -> bytes | None:
     return None if live.frozen or task.isolates else live.code_hash
 
 
-def _end_changes(live: LiveDocument, command: Command) -> None:
+def _end_changes(live: LiveDocument, command: LogCommand) -> None:
     """After a command that makes earlier changes useless. A deleted document loses its state here."""
     live.clear_ring()
     if command.kind == _DELETE:

@@ -26,8 +26,8 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, Principal
 from cluster.session.table import SessionTable
 from cluster.shard.model.decoders import of_msgpack
-from cluster.shard.model.document import LiveDocument, Record, decode_record
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.storage.history import StoredCommands
 from cluster.storage.records import NOT_WAITING
 
@@ -40,7 +40,7 @@ SHELVES: Final = frozenset((_SHELVE, _UNSHELVE))
 
 
 class ShelveOrder(Struct, frozen=True, array_like=True):
-    """The payload of SHELVE. cluster: the id of the cluster whose archive has the pack. last_row: see `Record`."""
+    """The payload of SHELVE. cluster: the id of the cluster whose archive has the pack. last_row: see `DocumentCheckpoint`."""
 
     chain: bytes
     pack: str
@@ -60,7 +60,7 @@ class UnshelveOrder(Struct, frozen=True, array_like=True):
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_fields = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
-_FIELDS: Final = Record.__struct_fields__
+_FIELDS: Final = DocumentCheckpoint.__struct_fields__
 _decode_order = of_msgpack(ShelveOrder, StorageDamaged, "a committed command does not decode")
 _decode_return = of_msgpack(UnshelveOrder, StorageDamaged, "a committed command does not decode")
 _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
@@ -70,7 +70,7 @@ _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
 # -- a restore ------------------------------------------------------------------------------------------------------------
 
 
-def whole_record(stub: Record, body: bytes) -> bytes:
+def whole_record(stub: DocumentCheckpoint, body: bytes) -> bytes:
     """The record that the stub stands for. body: as the pack has it. Raises StorageDamaged if it belongs to another state."""
     if decode_record(body).chain != stub.chain:
         raise StorageDamaged("it has another past")
@@ -84,28 +84,28 @@ def whole_record(stub: Record, body: bytes) -> bytes:
 
 
 def shelve_command(
-    document: DocumentId, record: Record, pack: str, cluster: bytes, last_row: tuple[int, int] | None = None
-) -> Command:
+    document: DocumentId, record: DocumentCheckpoint, pack: str, cluster: bytes, last_row: tuple[int, int] | None = None
+) -> LogCommand:
     """The command that leaves this record, which is in the pack, to the archive."""
     payload = _encode(ShelveOrder(record.chain, pack, cluster, last_row))
-    return Command(_SHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, record.code_hash)
+    return LogCommand(_SHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, record.code_hash)
 
 
-def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: StoredCommands | None = None) -> Command:
+def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: StoredCommands | None = None) -> LogCommand:
     """The command that brings a record back, and the last row of the history."""
     payload = body if row is None else _encode(UnshelveOrder(body, row.epoch, row.first_index, row.count, row.body))
-    return Command(_UNSHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, code_hash)
+    return LogCommand(_UNSHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, code_hash)
 
 
 # -- apply -----------------------------------------------------------------------------------------------------------------
 
 
-def shelve_order(command: Command) -> ShelveOrder:
+def shelve_order(command: LogCommand) -> ShelveOrder:
     """The payload of a SHELVE. Raises StorageDamaged."""
     return _decode_order(command.payload)
 
 
-def shelve(live: LiveDocument, command: Command, cluster: bytes) -> bool:
+def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
     """Keep only a stub, if the document is as the pack has it, and waits for nothing. Returns whether that is so."""
     order = shelve_order(command)
     if live.chain != order.chain or order.cluster != cluster or live.instance is None or live.frozen:
@@ -120,7 +120,7 @@ def shelve(live: LiveDocument, command: Command, cluster: bytes) -> bool:
     return True
 
 
-def brought_back(command: Command) -> tuple[bytes, StoredCommands | None]:
+def brought_back(command: LogCommand) -> tuple[bytes, StoredCommands | None]:
     """The record that UNSHELVE carries, and the last row of the history."""
     if command.payload[0] != _RETURN_MARK:
         return command.payload, None

@@ -1,4 +1,4 @@
-"""What nodes tell each other about large files (`cluster.pump.files`)."""
+"""What nodes tell each other about large files (`cluster.core.files`)."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ told its sender: it names the target's epoch, and how often the target has forgo
 Invariant: an item that has run never runs again. What makes this true is
 
 - here: an unknown sender needs the present fence, and a known one the present epoch;
-- at the sender: a fence is used only after it was confirmed that the item still waits (`cluster.shard.proposals.courier`);
+- at the sender: a fence is used only after it was confirmed that the item still waits (`cluster.shard.proposals.delivery`);
 - a sender is forgotten only when its own shard has said that the item is concluded.
 
 The memory is part of the document's record, also of a deleted one, and is used only while entries are applied.
@@ -31,7 +31,7 @@ MEMORY_BYTES: Final = 512
 """Memory of one sender, without the answer."""
 
 
-class Heard(Struct, frozen=True, array_like=True):
+class DedupEntry(Struct, frozen=True, array_like=True):
     """The last item of one sender. code, answer: what came of it."""
 
     sender: str
@@ -54,12 +54,12 @@ class Verdict(enum.Enum):
     """There is no room for another sender."""
 
 
-class HeardItems:
+class DedupTable:
     """The memory of one document. forgets: how often it has forgotten senders."""
 
     __slots__ = ("_last", "forgets")
 
-    def __init__(self, stored: Iterable[Heard] = (), forgets: int = 0) -> None:
+    def __init__(self, stored: Iterable[DedupEntry] = (), forgets: int = 0) -> None:
         self._last = OrderedDict((one.sender, one) for one in stored)
         """By sender. Whoever has not sent anything for longest comes first."""
         self.forgets = forgets
@@ -67,7 +67,7 @@ class HeardItems:
     def __len__(self) -> int:
         return len(self._last)
 
-    def last(self, sender: str) -> Heard | None:
+    def last(self, sender: str) -> DedupEntry | None:
         """The last item of a sender."""
         return self._last.get(sender)
 
@@ -80,7 +80,7 @@ class HeardItems:
             return Verdict.FENCED
         return Verdict.FULL if known is None and len(self._last) >= senders_max else Verdict.RUN
 
-    def remember(self, heard: Heard) -> None:
+    def remember(self, heard: DedupEntry) -> None:
         """An item has run."""
         self._last[heard.sender] = heard
         self._last.move_to_end(heard.sender)
@@ -92,7 +92,7 @@ class HeardItems:
             del self._last[sender]
         self.forgets += bool(gone)
 
-    def quietest(self, first: int, count: int) -> list[Heard]:
+    def quietest(self, first: int, count: int) -> list[DedupEntry]:
         """The senders that have not sent anything for longest, without the `first` ones."""
         return list(islice(self._last.values(), first, first + count))
 
@@ -101,6 +101,6 @@ class HeardItems:
         """Approximate size in memory."""
         return sum(len(one.answer) + MEMORY_BYTES for one in self._last.values())
 
-    def stored(self) -> tuple[Heard, ...]:
+    def stored(self) -> tuple[DedupEntry, ...]:
         """The items as the record has them. Equal memories give equal values."""
         return tuple(self._last.values())

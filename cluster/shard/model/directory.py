@@ -21,10 +21,10 @@ from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamag
 from cluster.shard.model.compilations import Compilations
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.settings import KnownSettings, SpaceSettings
-from cluster.shard.model.shares import Shares
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Balance, Usage
@@ -67,7 +67,7 @@ NOTHING_HELD = HeldAlarms()
 EVERYTHING_HELD = HeldAlarms((1 << 53) - 1)
 
 
-class Decisions(Struct, frozen=True, array_like=True):
+class ClusterMetadata(Struct, frozen=True, array_like=True):
     """Everything that the system shard has decided. `version` rises with every change, `members_epoch` with every change of
     nodes.
     """
@@ -142,7 +142,7 @@ class Decisions(Struct, frozen=True, array_like=True):
         return msgspec.msgpack.encode(values)
 
 
-_SETTINGS = Decisions.__struct_fields__.index("settings")
+_SETTINGS = ClusterMetadata.__struct_fields__.index("settings")
 
 
 class Bundles(Protocol):
@@ -175,7 +175,7 @@ class Directory:
         """Code of the records and history that peers have ever sent to this node. It may be older than every timeline."""
         self.seeks_code = False
         """Whether this node lacks code that a peer may have, even one that is away."""
-        self.decisions = Decisions()
+        self.metadata = ClusterMetadata()
         self._spaces: dict[str, Space] = {}
         self.newly_isolated: list[Isolated] = []
         self._isolated: dict[tuple[int, int], dict[int, Isolated]] = {}
@@ -187,7 +187,7 @@ class Directory:
         """Of each space that has some."""
         self.usage = Usage()
         self.work = RecentWork()
-        self.shares = Shares()
+        self.shares = FairShareAccounting()
         self.traces = Traces()
         self.stuck_at: dict[tuple[int, int, int], str] = {}
         """The author's line at which the last process was stuck, by the shard, entry and offset of the command."""
@@ -199,44 +199,42 @@ class Directory:
     @property
     def semantics(self) -> int:
         """The rules that new entries of the log follow."""
-        return self.decisions.semantics
+        return self.metadata.semantics
 
     @property
     def codes(self) -> frozenset[bytes]:
         """All code in the timelines of all spaces."""
         return frozenset(deployment.code_hash for space in self._spaces.values() for deployment in space.walked)
 
-    def absorb(self, decisions: Decisions) -> bool:
+    def absorb(self, metadata: ClusterMetadata) -> bool:
         """Take over decisions if they are newer. Returns whether they were."""
-        if decisions.version <= self.decisions.version:
+        if metadata.version <= self.metadata.version:
             return False
-        self.newly_isolated = [
-            item for item in decisions.isolated if self.isolated(item.shard, item.index, item.offset) is None
-        ]
-        if decisions.access is not self.decisions.access:
-            self._owners = decisions.access.owners
-        self.decisions = decisions
-        self.usage.decided(decisions.balances)
-        self.settings.decided(decisions.settings)
-        if decisions.spaces != tuple(self._spaces.values()):
-            self._spaces = {space.name: space for space in decisions.spaces}
+        self.newly_isolated = [item for item in metadata.isolated if self.isolated(item.shard, item.index, item.offset) is None]
+        if metadata.access is not self.metadata.access:
+            self._owners = metadata.access.owners
+        self.metadata = metadata
+        self.usage.decided(metadata.balances)
+        self.settings.decided(metadata.settings)
+        if metadata.spaces != tuple(self._spaces.values()):
+            self._spaces = {space.name: space for space in metadata.spaces}
             self.compilations.keep(self.codes)
         self._isolated = {}
-        for item in decisions.isolated:
+        for item in metadata.isolated:
             self._isolated.setdefault((item.shard, item.index), {})[item.offset] = item
         return True
 
     def encode(self) -> bytes:
-        return self.decisions.encode()
+        return self.metadata.encode()
 
     def absorb_encoded(self, data: bytes) -> bool:
-        return self.absorb(msgspec.msgpack.decode(data, type=Decisions))
+        return self.absorb(msgspec.msgpack.decode(data, type=ClusterMetadata))
 
     def space(self, name: str) -> Space:
         """The deployed space. Raises UnknownSpace, which names the others only in a plain cluster: there they are no secret."""
         space = self._spaces.get(name)
         if space is None:
-            known = "" if self.decisions.access.secure else f" (deployed: {', '.join(sorted(self._spaces)) or 'none'})"
+            known = "" if self.metadata.access.secure else f" (deployed: {', '.join(sorted(self._spaces)) or 'none'})"
             raise UnknownSpace(f"no space {name!r} is deployed{known}", space=name[:63])
         return space
 

@@ -31,8 +31,8 @@ from cluster.ids import DocumentId, Position, Principal
 from cluster.session.forgotten_keys import DIGEST_BYTES
 from cluster.session.table import SessionTable, StoredTable
 from cluster.shard.model.decoders import of_msgpack
-from cluster.shard.model.deduplication import Heard, HeardItems
-from cluster.shard.model.entries import CHAIN_MARK_BYTES, Command
+from cluster.shard.model.deduplication import DedupEntry, DedupTable
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, LogCommand
 from cluster.storage.records import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ FREEZE_AFTER_POISON = "poison"
 FREEZE_AFTER_DIVERGENCE = "divergence"
 
 
-class Record(Struct, array_like=True, frozen=True):
+class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     """The durable value of one document, always written whole.
 
     applied_through: Raft index of the last entry that changed the document. Replay skips commands up to and including it.
@@ -80,7 +80,7 @@ class Record(Struct, array_like=True, frozen=True):
     chain: bytes
     upgraded_index: int = 0
     upgrade_failed: int = 0
-    heard: tuple[Heard, ...] = ()
+    heard: tuple[DedupEntry, ...] = ()
     forgets: int = 0
     parting: tuple[Item, ...] = ()
     shown: bytes = b""
@@ -95,8 +95,8 @@ class Record(Struct, array_like=True, frozen=True):
         return self.alive and not self.pack
 
 
-class RecordHead(Struct, array_like=True, frozen=True, gc=False):
-    """The first fields of a `Record`: what can be told of it without its state and sessions."""
+class CheckpointHead(Struct, array_like=True, frozen=True, gc=False):
+    """The first fields of a `DocumentCheckpoint`: what can be told of it without its state and sessions."""
 
     format: int
     applied_through: int
@@ -108,8 +108,8 @@ class RecordHead(Struct, array_like=True, frozen=True, gc=False):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decode_record = of_msgpack(Record, StorageDamaged, "a document record does not decode")
-decode_head = of_msgpack(RecordHead, StorageDamaged, "a document record does not decode")
+_decode_record = of_msgpack(DocumentCheckpoint, StorageDamaged, "a document record does not decode")
+decode_head = of_msgpack(CheckpointHead, StorageDamaged, "a document record does not decode")
 """Reads the beginning of a record, for who reads very many."""
 _payload = attrgetter("payload")
 _header = attrgetter("kind", "channel", "principal")
@@ -133,7 +133,7 @@ def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
     return tuple(sorted(files.items())) if files else ()
 
 
-def decode_record(body: bytes) -> Record:
+def decode_record(body: bytes) -> DocumentCheckpoint:
     """Read a record. Raises StorageDamaged."""
     record = _decode_record(body)
     if record.format not in (RECORD_FORMAT, STUB_FORMAT):
@@ -159,7 +159,7 @@ class Ran(Struct):
     now_ms: int
     first_seed: bytes
     offsets: list[int] = []
-    commands: list[Command] = []
+    commands: list[LogCommand] = []
     outcomes: list[Outcome] = []
     endings: tuple[Any, ...] = ()
     before: bytes = b""
@@ -170,7 +170,7 @@ class LiveDocument:
     """One document in memory: alive, deleted (a tombstone), not yet created (epoch 0), or shelved.
 
     pack: where the archive has its state and sessions, if it is shelved. Only apply, and what compares replicas, see such a
-    document: see `DocumentCache.find`. last_row, healed, aborted_ms: see `Record`.
+    document: see `DocumentCache.find`. last_row, healed, aborted_ms: see `DocumentCheckpoint`.
 
     Not in the record, and different from node to node:
 
@@ -234,7 +234,7 @@ class LiveDocument:
         self.program: Program | None = None
         self.instance: Instance | None = None
         self.sessions = SessionTable()
-        self.heard: HeardItems | None = None
+        self.heard: DedupTable | None = None
         self.parting: tuple[Item, ...] = ()
         self.healed: tuple[int, int] | None = None
         self.aborted_ms: tuple[int, ...] = ()
@@ -298,9 +298,9 @@ class LiveDocument:
         self.code_revision = 0
         self.clear_ring()
 
-    def take_sent(self, record: Record) -> None:
+    def take_sent(self, record: DocumentCheckpoint) -> None:
         """Take over what a record says about messages from and to other documents."""
-        self.heard = HeardItems(record.heard, record.forgets) if record.heard or record.forgets else None
+        self.heard = DedupTable(record.heard, record.forgets) if record.heard or record.forgets else None
         self.parting = record.parting
         self.healed = record.healed
 
@@ -399,7 +399,7 @@ class LiveDocument:
         return self.shown
 
     def record(self) -> bytes:
-        """The record of the present state: the bytes of a `Record`."""
+        """The record of the present state: the bytes of a `DocumentCheckpoint`."""
         if self.pack:
             return self._stub()
         state = self.instance.dump() if self.instance is not None else b""

@@ -25,7 +25,7 @@ SEMANTICS = 4
 """Version of the rules that apply follows: see `RULES`."""
 
 SEMANTICS_MIN = 1
-"""The version of release 0.1. Leaders write it until no such node can come back: see `Decisions.semantics`."""
+"""The version of release 0.1. Leaders write it until no such node can come back: see `ClusterMetadata.semantics`."""
 
 
 class Rules(NamedTuple):
@@ -132,13 +132,13 @@ FILES = "files@moot"
 """In whose name a gateway reads the parts of a file, after the document has shown it to the caller. No client can use it."""
 
 ADDERS = "adders@moot"
-"""The sender of what a node has merged of its clients (`cluster.pump.clients.adding`). No client can use it."""
+"""The sender of what a node has merged of its clients (`cluster.core.clients.tallies`). No client can use it."""
 
 TIME_PRINCIPAL = "system:time@moot"
 """The sender of commands that a leader makes when their time has come: alarms, and the end of asks. No client can use it."""
 
 
-class Command(Struct, array_like=True, frozen=True, gc=False):
+class LogCommand(Struct, array_like=True, frozen=True, gc=False):
     """One input to one document.
 
     channel: the handler. With ALARM_CHANNEL and ANSWER_CHANNEL the payload names the alarm or ask. With CONNECT_CHANNEL and
@@ -173,7 +173,7 @@ class Entry(Struct, array_like=True, frozen=True):
     semantics: int
     now_ms: int
     seed: bytes
-    commands: list[Command]
+    commands: list[LogCommand]
     limits: dict[str, Limits] | None = None
     traces: list[tuple[int, bytes]] | None = None
     causes: list[Cause] | None = None
@@ -244,7 +244,7 @@ class HistoryRow(Struct, array_like=True, frozen=True):
     now_ms: int
     seed: bytes
     offsets: list[int]
-    commands: list[Command]
+    commands: list[LogCommand]
     codes: list[int]
     answers: list[bytes]
     writes: list[int]

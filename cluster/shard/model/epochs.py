@@ -20,7 +20,7 @@ from cluster.documents.runtime import Item
 from cluster.raft.lineage import Lineage
 
 if TYPE_CHECKING:
-    from cluster.shard.model.document import LiveDocument, Record
+    from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 
 EPOCHS_SKIPPED: Final = 1_000_000
 """More epochs than the lost replicas can have begun without the survivor knowing. So an epoch divided by a million is the
@@ -46,7 +46,7 @@ def raise_epoch(live: LiveDocument, lineage: Lineage) -> None:
         live.clear_ring()
 
 
-def epoch_after(stands: LiveDocument | Record, lineage: Lineage) -> int:
+def epoch_after(stands: LiveDocument | DocumentCheckpoint, lineage: Lineage) -> int:
     """The epoch of a document, or of one that is loaded from this record, in the present line."""
     passes = sum(index > stands.applied_through for index in lineage.forks)
     if not passes or not stands.epoch:

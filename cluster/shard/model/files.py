@@ -1,6 +1,6 @@
 """What a node knows of large files. Its replicas and the files part of its pump share it.
 
-What no node has may be in the archive. Then it is `away`, and the archiver brings it (`cluster.pump.archiving.lost_files`).
+What no node has may be in the archive. Then it is `away`, and the archiver brings it (`cluster.core.archiving.lost_files`).
 
 A file belongs to whoever names it. Until a document does, a `Hold` promises that its bytes stay. A leader logs the name of a
 file only when a majority of the shard's voters has given that promise, and so has the bytes on its disks.

@@ -17,7 +17,7 @@ from typing import Final, Generic, TypeVar
 
 from cluster.documents.runtime import Outcome
 from cluster.ids import Name
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import MESSAGE_STEPS
 
 SLICE_S: Final = 5.0
@@ -99,7 +99,7 @@ class RecentWork:
         if now_s > began_s:
             self._add(self._slices.now(now_s), now_s - began_s, (document, principal, True))
 
-    def ran(self, began_s: float, document: Name, commands: Sequence[Command], outcomes: Sequence[Outcome] = ()) -> float:
+    def ran(self, began_s: float, document: Name, commands: Sequence[LogCommand], outcomes: Sequence[Outcome] = ()) -> float:
         """Commands of a document have run. outcomes: of each; none if the time was not for their handlers. Returns the time."""
         now_s = self.clock()
         took_s = now_s - began_s

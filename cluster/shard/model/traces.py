@@ -30,7 +30,7 @@ from cluster.raft.effects import Ticket
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.session.trace_context import CONTEXT_BYTES, TRACE_BYTES, Context, text_of
 from cluster.shard.model.document import LiveDocument, Ran
-from cluster.shard.model.entries import Command, CommandKind, Entry, sender_in
+from cluster.shard.model.entries import CommandKind, Entry, LogCommand, sender_in
 
 CALL: Final = "moot.call"
 """A client's call, from its arrival at the gateway until its answer leaves."""
@@ -41,7 +41,7 @@ LOGGED_MAX: Final = 64
 """Entries of one shard whose way to the followers is noted."""
 
 Stream = tuple[NodeId, int]
-"""See `cluster.shard.messages.turn.StreamKey`."""
+"""See `cluster.shard.messages.ready.StreamKey`."""
 Origin = tuple[Stream, int]
 """An operation: its stream, and its number there."""
 Traced = list[tuple[int, Context]]
@@ -132,7 +132,7 @@ class Traces:
         """Operations that are not logged yet, and when they came."""
         self.forwarded: OrderedDict[Origin, tuple[Context, Context, float, NodeId]] = OrderedDict()
         """Those that another node was sent, and has not answered."""
-        self.encoded: list[tuple[list[Command], Traced]] = []
+        self.encoded: list[tuple[list[LogCommand], Traced]] = []
         """The commands of entries that are about to be proposed, or that Raft has refused."""
         self.logged: dict[ShardId, list[_Logged]] = {}
         self._applied: dict[ShardId, LogIndex] = {}
@@ -202,7 +202,7 @@ class Traces:
 
     # -- in the log --------------------------------------------------------------------------------------------------
 
-    def encode(self, origins: Sequence[Origin], commands: list[Command]) -> Traced | None:
+    def encode(self, origins: Sequence[Origin], commands: list[LogCommand]) -> Traced | None:
         """The contexts of the commands of a new entry, by their places; None if there are none."""
         waiting = self.waiting
         traced: Traced = []
@@ -220,7 +220,7 @@ class Traces:
         self.encoded.append((commands, traced))
         return traced
 
-    def _cause_of(self, command: Command) -> Context | None:
+    def _cause_of(self, command: LogCommand) -> Context | None:
         """What an alarm, an answer, or the news of something sent follows from."""
         named = _named(command.payload)
         if command.kind == CommandKind.ANSWER:
@@ -233,7 +233,7 @@ class Traces:
         _keep(self._rung, alarm, None)
         return cause
 
-    def proposed(self, shard: ShardId, ticket: Ticket, entries: Iterable[list[Command]], nodes: Iterable[NodeId]) -> None:
+    def proposed(self, shard: ShardId, ticket: Ticket, entries: Iterable[list[LogCommand]], nodes: Iterable[NodeId]) -> None:
         """The entries with these commands are in the leader's log, and go to the disks of these nodes."""
         encoded, self.encoded = self.encoded, []
         for place, commands in enumerate(entries):

@@ -7,7 +7,7 @@ charged twice. What was on its way when its leader was lost is free.
 Views, policies and gates that run for a reader are charged by the node that answers. Reads go on without a balance, and owe
 nothing then: otherwise readers could use up the next payment before anybody writes.
 
-A node may use what the account of a space has granted it (`cluster.pump.clients.balances`), and a little more while it waits
+A node may use what the account of a space has granted it (`cluster.core.clients.balances`), and a little more while it waits
 for the next grant.
 """
 
@@ -22,7 +22,7 @@ from msgspec import Struct
 from cluster.documents.runtime import Outcome
 from cluster.errors import BalanceExhausted, Unavailable
 from cluster.ids import DocumentId
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 
 LEASE_STEPS: Final = 1_000_000
 """A node has at most so many steps that it did not use, and owes at most so many. Handlers take no more, unless owners
@@ -142,7 +142,7 @@ class Usage:
                 lease.empty_at = -1
             lease.paid, lease.daily, lease.limited = balance.paid, balance.daily, balance.limited
 
-    def charge(self, document: DocumentId, commands: Sequence[Command], outcomes: Sequence[Outcome]) -> None:
+    def charge(self, document: DocumentId, commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> None:
         """Commands of one document have run, and this node had proposed them."""
         steps = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
         total = sum(steps)

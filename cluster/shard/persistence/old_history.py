@@ -11,7 +11,7 @@ A document that nobody uses keeps its last row alone. The stored record is the o
 that is replaced.
 
 Each replica does this for itself. So histories may begin at different places, and are equal from there on. With an archive,
-nothing is deleted before that has it (`cluster.pump.archiving.history`).
+nothing is deleted before that has it (`cluster.core.archiving.history`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The stored state of a replica as a whole, for snapshots.
 
 It is read in pieces for another replica. The receiver writes the pieces into a new generation of keys, and then switches to
-that generation in one small batch. `cluster.pump.snapshot.transfers` sends the pieces.
+that generation in one small batch. `cluster.core.snapshot.transfers` sends the pieces.
 
 Each batch that stores pieces also notes how far the transfer is, so it can be resumed after any crash: `partial` describes the
 generation that is being received, `lacking` the history that did not come with the records.
@@ -20,14 +20,14 @@ from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard.archived import Archived
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.old_history import OldHistory
-from cluster.shard.persistence.split_data import NO_HEIR, Heir, HeirOf, SplitLeftovers, SplitStaging
+from cluster.shard.persistence.split_data import NO_HEIR, HeirOf, SplitChild, SplitLeftovers, SplitStaging
 from cluster.shardmap.hashing import Interval, key_hash
 from cluster.shardmap.map import Split
 from cluster.storage import keys
@@ -147,7 +147,7 @@ class StoredShard:
         body = self._records.metadata()
         return ShardMetadata() if body is None else msgspec.msgpack.decode(body, type=ShardMetadata)
 
-    def save_metadata(self, metadata: ShardMetadata, turn: Turn) -> None:
+    def save_metadata(self, metadata: ShardMetadata, turn: ReadyBuilder) -> None:
         self._records.put_metadata(turn.batch, msgspec.msgpack.encode(metadata))
 
     def archived(self) -> Archived:
@@ -198,7 +198,7 @@ class StoredShard:
         whole_through = applied if self.lacking is None else min(applied, self.lacking.first)
         if self.leaving is not None:
             whole_through = min(whole_through, self.leaving.heir.whole_through)
-        left = Heir(heir, self._cache.interval[1], whole_through)
+        left = SplitChild(heir, self._cache.interval[1], whole_through)
         self._cache.on_change = None
         for live in self._cache.unsaved.values():  # their stored records may lack what the index has already
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
@@ -223,12 +223,12 @@ class StoredShard:
 
     def _load_leaving(self) -> SplitLeftovers | None:
         """If the note cannot be read, something may be left, but it is unknown for which shard."""
-        heir = Heir(NO_HEIR, 0)
+        heir = SplitChild(NO_HEIR, 0)
         try:
             body = self._records.transfer_note(keys.SHARD_LEAVING)
             if body is None:
                 return None
-            heir = msgspec.msgpack.decode(body, type=Heir)
+            heir = msgspec.msgpack.decode(body, type=SplitChild)
         except (StorageDamaged, msgspec.DecodeError):
             pass
         self._records.interval = self._cache.interval
@@ -269,19 +269,21 @@ class StoredShard:
 
     # -- receiving ---------------------------------------------------------------------------------------------------
 
-    def begin(self, point: LogIndex, turn: Turn) -> None:
+    def begin(self, point: LogIndex, turn: ReadyBuilder) -> None:
         """Start an empty generation for a snapshot that stands at `point`. Erases what an earlier transfer left."""
         generation = self._cache.generation + 1
         self._records.drop_generation(turn.batch, generation)
         self._note(Partial(generation, point, point, b""), turn.batch)
 
-    def lower(self, point: LogIndex, turn: Turn) -> None:
+    def lower(self, point: LogIndex, turn: ReadyBuilder) -> None:
         """Replay must begin at `point` if that is earlier, because the sender of the remaining records stands only there."""
         assert self.partial is not None, "a generation was begun"
         if point < self.partial.point:
             self._note(msgspec.structs.replace(self.partial, point=point), turn.batch)
 
-    def write(self, pieces: list[Piece], through: LogIndex, turn: Turn, interval_end: int = 0, doubted: bool = False) -> None:
+    def write(
+        self, pieces: list[Piece], through: LogIndex, turn: ReadyBuilder, interval_end: int = 0, doubted: bool = False
+    ) -> None:
         """Add the next records. Raises InvalidName, and changes nothing, if a name is not a document's or not in order.
 
         through: what the sender has applied. After a restart its records can have later entries. interval_end: of the
@@ -316,13 +318,15 @@ class StoredShard:
         self.damaged = what
         self._records.put_transfer_note(batch, keys.SHARD_DAMAGED, what.encode() if what else None)
 
-    def give_up(self, turn: Turn) -> None:
+    def give_up(self, turn: ReadyBuilder) -> None:
         """Erase an unfinished snapshot."""
         if self.partial is not None:
             self._records.drop_generation(turn.batch, self.partial.generation)
             self._note(None, turn.batch)
 
-    def switch(self, meta: SnapshotMeta, metadata: ShardMetadata, *, applied: LogIndex, resets_log: bool, turn: Turn) -> None:
+    def switch(
+        self, meta: SnapshotMeta, metadata: ShardMetadata, *, applied: LogIndex, resets_log: bool, turn: ReadyBuilder
+    ) -> None:
         """Make the received generation the live one. If the log does not reach the snapshot, the same batch resets it. The
         history between `applied`, the last entry that this replica applied, and the newest entry in a record is lacking now.
         """
@@ -339,7 +343,7 @@ class StoredShard:
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
 
-    def write_history(self, pieces: list[Piece], after: bytes, turn: Turn) -> None:
+    def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:
         """Add history, and note that everything up to the name `after` has arrived. Raises InvalidName, and changes nothing."""
         assert self.lacking is not None, "history was asked for"
         for name, _ in pieces:
@@ -383,18 +387,18 @@ class StoredShard:
         self._history.cut(batch, document, epoch, index + 1)
         self._lack(LogIndex(isolation.index - 1), applied, 0, batch)
 
-    def lack_next(self, turn: Turn) -> None:
+    def lack_next(self, turn: ReadyBuilder) -> None:
         """Lack one more entry, which only the shard's other replicas have. So all of the history must come from them."""
         assert self.lacking is not None, "some is lacking"
         self._lack(self.lacking.first, LogIndex(self.lacking.last + 1), self.lacking.until_ms, turn.batch)
 
-    def lack_only(self, first: LogIndex, last: LogIndex, turn: Turn) -> None:
+    def lack_only(self, first: LogIndex, last: LogIndex, turn: ReadyBuilder) -> None:
         """The history of all entries but first < index <= last was handed over. Replicas that lack it can get it here now."""
         assert self.lacking is not None, "some is lacking"
         first, last = max(first, self.lacking.first), min(last, self.lacking.last)
         self._note_lacking(msgspec.structs.replace(self.lacking, first=first, last=last) if first < last else None, turn.batch)
 
-    def history_complete(self, turn: Turn) -> None:
+    def history_complete(self, turn: ReadyBuilder) -> None:
         """All history that other replicas have is here."""
         self._note_lacking(None, turn.batch)
 

@@ -27,8 +27,8 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from cluster.empty import NO_ITEMS
 from cluster.ids import MOOT_AUTHORITY, LogIndex
 from cluster.session.operations import Operation
-from cluster.shard.messages.turn import NOBODY, StreamKey
-from cluster.shard.model.shares import DEAR_MS, LEAST_MS, UNKNOWN_MS, Account, Shares, raised
+from cluster.shard.messages.ready import NOBODY, StreamKey
+from cluster.shard.model.fair_shares import DEAR_MS, LEAST_MS, UNKNOWN_MS, Account, FairShareAccounting, raised
 
 SLICE_MS: Final = DEAR_MS
 """An entry gets so much work, or one command that takes longer. The next one is proposed while it is applied."""
@@ -186,7 +186,7 @@ class Admission:
         "commands",
     )
 
-    def __init__(self, shares: Shares) -> None:
+    def __init__(self, shares: FairShareAccounting) -> None:
         self._shares = shares
         self._spaces: _Order[_Space] = _Order()
         self._own: Arrived = []

@@ -20,7 +20,7 @@ from typing import Final
 from cluster.documents.runtime import OpenAsk, Pending
 from cluster.empty import NO_ENTRIES
 from cluster.ids import Name
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 
 _STALE_MAX: Final = 64
 """Outdated entries that the heap may have, beyond twice the number of leases."""

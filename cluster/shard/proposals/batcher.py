@@ -53,7 +53,7 @@ from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
 from cluster.shard.apply.runner import PRINCIPALS_KEPT_MAX
 from cluster.shard.apply.upgrades import Upgrades
-from cluster.shard.messages.turn import NOBODY, StreamKey, Turn
+from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.causes import UNKNOWN, newest
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
@@ -61,9 +61,9 @@ from cluster.shard.model.entries import (
     COMMANDS_MAX,
     ENTRY_BYTES_MAX,
     SEED_BYTES,
-    Command,
     CommandKind,
     Entry,
+    LogCommand,
     encode_entry,
     is_document,
 )
@@ -109,7 +109,7 @@ class Made(Struct):
     left: those for the next step, because this one would take too long.
     """
 
-    entries: list[tuple[bytes, list[Origin], list[Command]]] = []
+    entries: list[tuple[bytes, list[Origin], list[LogCommand]]] = []
     refused: list[Waiting] = []
     shelved: list[Waiting] = []
     left: list[tuple[StreamKey, list[Operation]]] = []
@@ -145,10 +145,10 @@ class _Checked:
             and len(operation.payload) < SMALL_BYTES
         )
 
-    def command(self, operation: Operation) -> Command:
+    def command(self, operation: Operation) -> LogCommand:
         """The command for this message. Raises what `Program.check_sent` raises."""
         payload = self._check(self._channel, operation.payload or NO_PARAMETERS)
-        return Command(
+        return LogCommand(
             _SEND,
             self._space,
             self._key,
@@ -227,7 +227,7 @@ class Batcher:
         self._creators.pop((space, key), None)
         self._deleting.pop((space, key), None)
 
-    def forget_creations(self, commands: list[Command]) -> None:
+    def forget_creations(self, commands: list[LogCommand]) -> None:
         """These commands were applied, or refused by Raft."""
         if not self._creating and not self.upgrades.in_flight:
             return
@@ -237,7 +237,7 @@ class Batcher:
             elif command.kind == CommandKind.UPGRADE:
                 self.upgrades.concluded(command)
 
-    def refused(self, commands: list[Command]) -> None:
+    def refused(self, commands: list[LogCommand]) -> None:
         """Raft refused these commands. Upgrades are proposed again later: a document that is only watched has no next use."""
         self.forget_creations(commands)
         for command in commands:
@@ -281,8 +281,8 @@ class Batcher:
         self,
         arrived: list[tuple[StreamKey, list[Operation]]],
         now_ms: int,
-        turn: Turn,
-        own: list[tuple[Command, int]] = NO_ITEMS,
+        turn: ReadyBuilder,
+        own: list[tuple[LogCommand, int]] = NO_ITEMS,
         own_causes: list[Cause] = NO_ITEMS,
     ) -> Made:
         """Put commands into entries. An upgrade comes before the command that needs it. Operations that should be sent again
@@ -295,7 +295,7 @@ class Batcher:
             self._queue_upgrades()
         made = Made()
         entries = made.entries
-        commands: list[Command] = [*self.upgrades.take()]
+        commands: list[LogCommand] = [*self.upgrades.take()]
         origins: list[Origin] = [(NOBODY, 0)] * len(commands)
         size = len(commands) * UPGRADE_BYTES
         for command, number in own:
@@ -444,12 +444,12 @@ class Batcher:
             return None
         return live, verdict, stored, expected
 
-    def entry_of(self, commands: list[Command], now_ms: int) -> tuple[bytes, list[Origin], list[Command]]:
+    def entry_of(self, commands: list[LogCommand], now_ms: int) -> tuple[bytes, list[Origin], list[LogCommand]]:
         """An entry with commands of the leader itself, like those of `make_entries`."""
         origins: list[Origin] = [(NOBODY, 0)] * len(commands)
         return self._encode(commands, origins, now_ms), origins, commands
 
-    def _encode(self, commands: list[Command], origins: list[Origin], now_ms: int, causes: list[Cause] = NO_ITEMS) -> bytes:
+    def _encode(self, commands: list[LogCommand], origins: list[Origin], now_ms: int, causes: list[Cause] = NO_ITEMS) -> bytes:
         limits, known = None, self.directory.settings.limits
         if known:
             limits = {space: known[space] for space in sorted({command.space for command in commands}) if space in known}
@@ -460,7 +460,7 @@ class Batcher:
             Entry(self.directory.semantics, now_ms, self._entropy(SEED_BYTES), commands, limits or None, traced, foreign)
         )
 
-    def _command(self, operation: Operation) -> Command:
+    def _command(self, operation: Operation) -> LogCommand:
         """Check one operation and make its command."""
         self._check(operation)
         name = (operation.space, operation.key)
@@ -478,7 +478,7 @@ class Batcher:
         asked = KINDS[kind].asked
         assert asked is not None, "somebody asks for it"
         draft = asked[1](self, operation)
-        command = Command(
+        command = LogCommand(
             kind,
             operation.space,
             operation.key,
@@ -498,7 +498,7 @@ class Batcher:
             self._deleting[name] = None
         return command
 
-    def _check_files(self, command: Command) -> None:
+    def _check_files(self, command: LogCommand) -> None:
         """Raise what `UploadedFiles` raises, if a message names uploaded files, or a copied document names some."""
         name = (command.space, command.key)
         if command.kind in _NAMES_FILES and (named := uploads_in(command.payload)):
@@ -604,7 +604,7 @@ class Batcher:
             self._creating = {}
         self._creating.setdefault(name, code_hash)  # if several creations are in flight, the first one counts
 
-    def _checked(self, operation: Operation, command: Command) -> _Checked | None:
+    def _checked(self, operation: Operation, command: LogCommand) -> _Checked | None:
         """The checks that need not be repeated for similar messages that follow directly."""
         if command.kind != _SEND or self.directory.usage.closed(command.space):
             return None  # a space without a balance only gets answers that it is owed, so each message is checked

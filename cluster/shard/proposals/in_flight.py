@@ -14,8 +14,8 @@ from cluster.ids import LogIndex, Term
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.shard.apply.answers import Origin
-from cluster.shard.messages.turn import Turn
-from cluster.shard.model.entries import Command
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.admission import Admission
 
 COMMANDS_WAITING_MAX = 65_536
@@ -29,7 +29,7 @@ class Proposed(Struct):
     index: LogIndex
     term: Term
     origins: list[Origin]
-    commands: list[Command]
+    commands: list[LogCommand]
 
 
 class InflightProposals:
@@ -70,7 +70,7 @@ class InflightProposals:
         self.has_split = self.has_split and bool(self._waiting)
         self._commands -= len(proposed.commands)
 
-    def lose(self, turn: Turn) -> None:
+    def lose(self, turn: ReadyBuilder) -> None:
         """Tell all clients that the outcome is unknown, because a proposed entry may still be committed."""
         error = Unavailable("leadership ended while the command was on its way", applied=Applied.UNKNOWN, retry_after_ms=20)
         failure = failure_of(error)

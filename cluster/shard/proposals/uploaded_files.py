@@ -16,7 +16,7 @@ from cluster.documents.state.blob import UPLOAD_DIGITS
 from cluster.errors import FileGone, InvalidPayload, InvalidRequest, Overloaded, StorageDamaged, Unavailable, UploadLost
 from cluster.session.operations import Operation
 from cluster.shard.messages.files import Hold
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.files import Name, Upload
@@ -51,7 +51,7 @@ class UploadedFiles:
         self._directory = directory
         self._voters = voters
 
-    def take(self, live: LiveDocument, operation: Operation, turn: Turn, now_ms: float) -> bytes:
+    def take(self, live: LiveDocument, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:
         """Take a part of a file, or say whether it may come. The answer is {"upload": id}; that to the part after the
         last one has {"hash", "size"}, too.
 

@@ -8,7 +8,7 @@ viewers             single viewers, and crowds of them
 watched             one document with viewers
 presence            what the connections of one document show each other
 totals              adds up what documents give to aggregates
-standing            questions that wait until their answer is another one
+live_queries            questions that wait until their answer is another one
 changes             keeps documents in the order in which they have changed for an aggregate
 connections         tells documents who watches them
 waiting_watches     cancels watches that wait to be opened

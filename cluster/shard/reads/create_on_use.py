@@ -18,8 +18,8 @@ from cluster.empty import NO_ENTRIES
 from cluster.errors import DocumentExists, Overloaded
 from cluster.ids import ShardId
 from cluster.session.operations import Failure, Kind, Operation, Reply
-from cluster.shard.messages.turn import StreamKey
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.messages.ready import StreamKey
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 
 MISSING_MAX = 4096
@@ -28,9 +28,9 @@ MISSING_MAX = 4096
 NO_PARAMETERS = b"{}"
 
 
-def creation(space: str, key: str, principal: str, code_hash: bytes) -> Command:
+def creation(space: str, key: str, principal: str, code_hash: bytes) -> LogCommand:
     """The command that creates a document for `principal`, who used it first."""
-    return Command(CommandKind.CREATE, space, key, MISSING_CHANNEL, NO_PARAMETERS, principal, b"", 0, 0, code_hash)
+    return LogCommand(CommandKind.CREATE, space, key, MISSING_CHANNEL, NO_PARAMETERS, principal, b"", 0, 0, code_hash)
 
 
 class Creations:

@@ -19,7 +19,7 @@ from cluster.documents.runtime import Presence
 from cluster.errors import ClusterError, Overloaded
 from cluster.ids import Principal
 from cluster.payloads import Payload, Relayed
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 
 PRESENT_MAX: Final = 1024
 """Connections with a value in one document."""

@@ -37,7 +37,7 @@ from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency,
 from cluster.shard.apply.answers import of_stranger
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.items import ITEM_CHANNELS
-from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.causes import cause_of
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER
@@ -97,7 +97,7 @@ class Unanswered(Struct):
 
 
 class Reader:
-    """Runs the reads of one shard. `Intake` decides when each may run."""
+    """Runs the reads of one shard. `RequestTracker` decides when each may run."""
 
     __slots__ = (
         "_cache",
@@ -125,14 +125,15 @@ class Reader:
         self._records = records
         self._fanout = fanout
         self.upgrades: Upgrades | None = None
-        """The upgrades that documents wait for before they are read. `Intake` sets it when it answers reads as a leader."""
+        """The upgrades that documents wait for before they are read. `RequestTracker` sets it when it answers reads
+        as a leader."""
         self.connections: Connections | None = None
         """Exists while some document wants to know its connections."""
         self.waiting_watches = WaitingWatches()
         self.term = 0
         """The term in which this replica leads and serves, else 0."""
 
-    def run(self, stream: StreamKey, operation: Operation, turn: Turn, now_ms: float, unanswered: Unanswered) -> None:
+    def run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
         """Answer one read, listing or watch, or a change of a watch, from the applied state. If it has to wait, it is among the
         `unanswered`.
         """
@@ -142,7 +143,7 @@ class Reader:
         if operation.kind != Kind.ARGUMENTS:  # `Fanout` notes these
             work.read(began_s, (operation.space, operation.key), operation.principal)
 
-    def _run(self, stream: StreamKey, operation: Operation, turn: Turn, now_ms: float, unanswered: Unanswered) -> None:
+    def _run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
         try:
             if operation.kind == Kind.LIST:
                 reply = self._list(operation)
@@ -292,7 +293,7 @@ class Reader:
         hash, _, part = operation.channel.partition("/")
         return Reply(operation.id, payload=Unredacted(self._files.part(hash, int(part))))
 
-    def _upload(self, operation: Operation, turn: Turn, now_ms: float, unanswered: Unanswered) -> Reply:
+    def _upload(self, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> Reply:
         """Somebody uploads a file, which he wants to send to the document."""
         live = self._living(operation, now_ms, unanswered)
         assert live.instance is not None, "it is alive"
@@ -309,7 +310,7 @@ class Reader:
         return UploadedFiles(self._cache.directory, self._voters)
 
     def _watch(
-        self, stream: StreamKey, operation: Operation, turn: Turn, now_ms: float, unanswered: Unanswered
+        self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered
     ) -> Reply | None:
         """Open a watch. None if it must wait until its document is upgraded or was told about the connection, or its view is
         prepared.
@@ -339,7 +340,7 @@ class Reader:
             doorkeeper.opened(live, stream, operation.id, who)
         return Reply(operation.id, live.epoch, live.index)
 
-    def _follow(self, stream: StreamKey, operation: Operation, turn: Turn, unanswered: Unanswered) -> Reply | None:
+    def _follow(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> Reply | None:
         """A document follows an export, also of one that does not exist yet. None if it must wait until that is upgraded."""
         if (operation.space, operation.key) in self._cache.held:
             raise compared()

@@ -1,11 +1,13 @@
 """Adds up what the documents of one shard give to the aggregates of their space.
 
-The documents of a space are counted when somebody asks first. A record has what its document gives (`Record.shown`), so nothing
+The documents of a space are counted when somebody asks first. A record has what its document gives
+(`DocumentCheckpoint.shown`), so nothing
 is loaded for this. From then on only documents that changed are looked at, and what each gave before is taken back. All of this
 is in memory: the next leader counts again, and after a split both shards do.
 
 While somebody follows an aggregate, its documents are also kept in the order of their changes (`cluster.shard.reads.changes`).
-Nodes whose clients watch one have questions that wait here (`cluster.shard.reads.standing`). Meanwhile changed documents are
+Nodes whose clients watch one have questions that wait here (`cluster.shard.reads.live_queries`). Meanwhile changed documents
+are
 looked at without being asked for, for a bounded part of the time.
 
 A new aggregate comes with new code, which documents get when they are used. The leader has those upgraded that nobody uses,
@@ -33,12 +35,12 @@ from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
 from cluster.ids import DocumentId
 from cluster.session.operations import Operation
 from cluster.shard.apply.upgrades import next_code
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.deployments import Space
-from cluster.shard.model.document import LiveDocument, Record, decode_record
+from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.changes import Changes, Cursor, NextChanges, cursor_of
-from cluster.shard.reads.standing import StandingQuestions
+from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.storage import keys
 from cluster.storage.records import RecordStore
@@ -124,7 +126,7 @@ class _Count:
         self.outdated: dict[str, None] = {}
         self.more = False
         self.unasked = 0
-        self.standing = StandingQuestions()
+        self.standing = LiveQueryRegistry()
         self.rests_until_ms = 0.0
         self.withheld: dict[str, tuple[str, ...]] = {}
         self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
@@ -295,7 +297,7 @@ class Totals:
                 stands = self._stands(space, key)
                 assert stands is not None, "a deleted document keeps its record"
                 value = changes.aggregate.given(count.changed[key][1] if key in count.changed else stands.shown)
-                size += len(stands.state) if isinstance(stands, Record) else 0
+                size += len(stands.state) if isinstance(stands, DocumentCheckpoint) else 0
             found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
             size += len(found[-1])
             cursor = Cursor(recoveries, index, key, cursor.since)
@@ -340,18 +342,18 @@ class Totals:
         if any(total.spent for total in count.totals.values()):
             self._begin(space)
 
-    def _stands(self, space: Space, key: str) -> LiveDocument | Record | None:
+    def _stands(self, space: Space, key: str) -> LiveDocument | DocumentCheckpoint | None:
         """A document as it is now, in memory or in its record."""
         found = self._cache.peek_with_stubs(space.name, key) or self._cache.stored(DocumentId(space.name, key))
         return decode_record(found) if isinstance(found, bytes) else found
 
     def _look_at(
-        self, space: Space, count: _Count, key: str, before: bytes | None, stands: LiveDocument | Record | None
+        self, space: Space, count: _Count, key: str, before: bytes | None, stands: LiveDocument | DocumentCheckpoint | None
     ) -> bytes | None:
         """Count a document as it stands now, instead of what it gave before. Returns what it gives."""
         if stands is None or not stands.alive:
             shown = None
-        elif isinstance(stands, Record) or not stands.first_unsaved:
+        elif isinstance(stands, DocumentCheckpoint) or not stands.first_unsaved:
             shown = stands.shown
         else:
             shown = stands.show()

@@ -1,7 +1,7 @@
 """Who is shown a document: single viewers, and crowds of them.
 
 A crowd are viewers at one node who see the same. The leader sends their node each change once, and the node passes it on to all
-of them (`cluster.pump.clients.crowds`). So what a change costs the leader depends on the number of nodes, not of viewers.
+of them (`cluster.core.clients.watch_groups`). So what a change costs the leader depends on the number of nodes, not of viewers.
 
 To the fanout a crowd is a viewer too, with a position and a credit. The node renews that credit when everybody in the crowd has
 got what was sent. The leader does not look at the members. That is right while no gate or policy can say something new about
@@ -16,14 +16,14 @@ from typing import Final
 
 from cluster.empty import NO_ENTRIES
 from cluster.ids import Principal, ShardId
-from cluster.shard.messages.turn import StreamKey, crowds_of
+from cluster.shard.messages.ready import StreamKey, crowds_of
 
 Sight = tuple[Hashable, bytes]
 """What a view depends on: the viewer's class, and its arguments in canonical form."""
 
 
 @dataclass(frozen=True, slots=True)
-class CrowdLimits:
+class WatchGroupLimits:
     """viewers_min: so many must hold the same view before there are crowds of them. joining_bytes: the credit that a viewer
     needs to join, because who is slow would soon fall behind. credit_bytes: how much may be on its way to a crowd.
     """
@@ -33,7 +33,7 @@ class CrowdLimits:
     credit_bytes: int = 64 * 1024
 
 
-USUAL_CROWDS: Final = CrowdLimits()
+USUAL_CROWDS: Final = WatchGroupLimits()
 
 
 @dataclass(slots=True)
@@ -60,11 +60,11 @@ class Viewer:
     presence: int = -1
     rights: int = -1
     takes_crowds: bool = False
-    crowd: Crowd | None = None
+    crowd: WatchGroup | None = None
 
 
 @dataclass(slots=True)
-class Crowd(Viewer):
+class WatchGroup(Viewer):
     """Viewers who are served together. `stream` names their node, `watch` is the number of the crowd.
 
     document: the name of what they watch. size: how many they are. sent_bytes: what each of them was charged since it began.
@@ -75,34 +75,34 @@ class Crowd(Viewer):
     sent_bytes: int = 0
 
 
-class Crowds:
+class WatchGroups:
     """The crowds of one shard, by their numbers. None is used twice."""
 
     __slots__ = ("_by_number", "_last", "_shard", "limits")
 
-    def __init__(self, shard: ShardId, limits: CrowdLimits) -> None:
+    def __init__(self, shard: ShardId, limits: WatchGroupLimits) -> None:
         self.limits = limits
         self._shard = shard
         self._last = 0
-        self._by_number: dict[int, Crowd] = NO_ENTRIES
+        self._by_number: dict[int, WatchGroup] = NO_ENTRIES
 
-    def begin(self, first: Viewer, document: tuple[str, str]) -> Crowd:
+    def begin(self, first: Viewer, document: tuple[str, str]) -> WatchGroup:
         """Make a crowd of those who hold what this viewer holds."""
         if not self._by_number:
             self._by_number = {}
         self._last += 1
         stream = (first.stream[0], crowds_of(self._shard))
         at = (first.sight, first.held, first.epoch, first.index)
-        crowd = Crowd(stream, self._last, first.who, *at, self.limits.credit_bytes, rights=first.rights, document=document)
+        crowd = WatchGroup(stream, self._last, first.who, *at, self.limits.credit_bytes, rights=first.rights, document=document)
         self._by_number[self._last] = crowd
         return crowd
 
-    def end(self, crowd: Crowd) -> None:
+    def end(self, crowd: WatchGroup) -> None:
         """Forget a crowd that everybody has left. Without credit it is skipped by whatever still has it."""
         crowd.credit_bytes = 0
         del self._by_number[crowd.watch]
 
-    def find(self, stream: StreamKey, number: int) -> Crowd | None:
+    def find(self, stream: StreamKey, number: int) -> WatchGroup | None:
         """The crowd that a node means."""
         crowd = self._by_number.get(number)
         return crowd if crowd is not None and crowd.stream == stream else None

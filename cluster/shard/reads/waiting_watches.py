@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from cluster.empty import NO_ENTRIES
 from cluster.ids import NodeId
 from cluster.session.operations import Kind, Operation
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 
 Waiting = tuple[StreamKey, Operation]
 

@@ -14,10 +14,10 @@ from itertools import chain
 from cluster.documents.runtime import Instance, Projection
 from cluster.errors import InvalidArguments
 from cluster.ids import NodeId, Principal
-from cluster.shard.messages.turn import StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.presence import PresenceValues
-from cluster.shard.reads.viewers import Crowd, Crowds, Sight, Viewer
+from cluster.shard.reads.viewers import Sight, Viewer, WatchGroup, WatchGroups
 
 UNKNOWN: Hashable = "unknown"
 """The class of a view from before the viewer resumed. (UNKNOWN, class) is that of a view which another instance has made."""
@@ -58,7 +58,7 @@ class WatchedDocument:
         "viewers",
     )
 
-    def __init__(self, live: LiveDocument, numbers: Crowds) -> None:
+    def __init__(self, live: LiveDocument, numbers: WatchGroups) -> None:
         self.live = live
         self._served_rights = -1 if live.instance is None else live.instance.rights_revision
         """The instance's `rights_revision` when the last round of deltas began."""
@@ -66,7 +66,7 @@ class WatchedDocument:
         self._rights = -1
         """The instance's `rights_revision` when the viewers' classes were computed."""
         self.members: dict[tuple[StreamKey, int], Viewer] = {}
-        self.crowds: dict[tuple[NodeId, Sight], Crowd] = {}
+        self.crowds: dict[tuple[NodeId, Sight], WatchGroup] = {}
         self.instance = live.instance
         self._classified = (live.epoch, live.index)
         """The position at which the viewers' classes were computed. They depend on the state alone."""

@@ -42,7 +42,7 @@ from cluster.errors import (
     PermissionDenied,
 )
 from cluster.ids import Principal, check_space
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.system.nodes import NUMBER_MAX, Registration, SetStanding, Time
 from cluster.shard.system.parts import DeployParts, Part
 from cluster.shard.system.settings import Configure
@@ -259,7 +259,7 @@ def check_sender(sender: Principal, access: Access, request: Struct) -> None:
     raise PermissionDenied(f"{who} may not decide this")
 
 
-def join(request: Join, now: Decisions, now_ms: int) -> Decisions:
+def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     """The decisions after a node registered; the same object if nothing changes.
 
     Raises what `cluster.shardmap.nodes.registered` raises, IdentityFenced for another key than the registered one, and
@@ -308,7 +308,7 @@ def check_standing(request: SetStanding, access: Access) -> None:
         access.check_trusted(request.node)
 
 
-def distrust(request: ReplaceSecrets, now: Decisions, now_ms: int) -> Decisions:
+def distrust(request: ReplaceSecrets, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     """The decisions after a node was stolen. Its replicas move to others, and then it is removed. Raises UnknownNode."""
     node = registry.get(now.nodes, request.distrusted)
     known = now.access.node(node.node) or NodeAccess(node.node)
@@ -321,7 +321,7 @@ def distrust(request: ReplaceSecrets, now: Decisions, now_ms: int) -> Decisions:
     return replace(now, nodes=after, members_epoch=epoch, access=replace(now.access, nodes=tuple(nodes)))
 
 
-def change(request: AccessRequest, now: Decisions, by: str, now_ms: int) -> Decisions:
+def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
     """The decisions after a request; the same object if nothing changes. Raises InvalidRequest, and UnknownNode."""
     if isinstance(request, RemoveAuthority):
         return _remove_authority(request, now, by, now_ms)
@@ -343,7 +343,7 @@ def change(request: AccessRequest, now: Decisions, by: str, now_ms: int) -> Deci
     return after
 
 
-def _with_login(request: AddIssuer, now: Decisions, by: str, now_ms: int) -> Decisions:
+def _with_login(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
     """The decisions with what pages need to log in at this issuer; the same object if nothing changes."""
     wanted = Login(request.name, request.client_id, request.reach) if request.client_id or request.reach else None
     known = next((each for each in now.logins if each.authority == request.name), None)
@@ -366,7 +366,7 @@ def _check_name(request: AddRequest, removed: tuple[Authority, ...]) -> None:
             raise _other_issuer(known)
 
 
-def _remove_authority(request: RemoveAuthority, now: Decisions, by: str, now_ms: int) -> Decisions:
+def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
     """Raises InvalidRequest if there is none of this name."""
     access, name = now.access, request.name
     known = access.authority(name)
@@ -388,7 +388,7 @@ def _remove_authority(request: RemoveAuthority, now: Decisions, by: str, now_ms:
     )
 
 
-def _restrict_code(request: RestrictCode, now: Decisions, by: str, now_ms: int) -> Decisions:
+def _restrict_code(request: RestrictCode, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
     if (request.space in now.wasm_only) is request.wasm_only:
         return now
     others = {each for each in now.wasm_only if each != request.space}

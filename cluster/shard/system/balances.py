@@ -1,4 +1,4 @@
-"""Decides what was paid for spaces. How much of it is used is counted by the accounts: see `cluster.pump.clients.balances`."""
+"""Decides what was paid for spaces. How much of it is used is counted by the accounts: see `cluster.core.clients.balances`."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ from cluster.ids import SHARD_ID_MAX, DocumentId, LogIndex, Principal, ShardId, 
 from cluster.payloads import Redacted, Unredacted
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shard.model.deployments import Space
-from cluster.shard.model.directory import Bundles, Decisions, Isolated
+from cluster.shard.model.directory import Bundles, ClusterMetadata, Isolated
 from cluster.shard.system import access, balances, held_alarms, nodes, recoveries, settings, spaces
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
@@ -261,11 +261,11 @@ class SystemProgram:
         return None, Outcome(Code.DENIED, b"{}")
 
     def new(self, document: DocumentId) -> SystemInstance:
-        return SystemInstance(Decisions())
+        return SystemInstance(ClusterMetadata())
 
     def load(self, document: DocumentId, state: bytes) -> SystemInstance:
         try:
-            return SystemInstance(msgspec.msgpack.decode(state, type=Decisions))
+            return SystemInstance(msgspec.msgpack.decode(state, type=ClusterMetadata))
         except msgspec.DecodeError as error:
             raise StorageDamaged(f"the system document does not decode: {error}") from error
 
@@ -314,8 +314,8 @@ class SystemInstance(Instance):
     new_bundles: code that this node has not stored yet, by its hash. Each bundle has its bytes, or the hashes of its parts.
     """
 
-    def __init__(self, decisions: Decisions) -> None:
-        self.decisions = decisions
+    def __init__(self, metadata: ClusterMetadata) -> None:
+        self.metadata = metadata
         self.new_bundles: list[tuple[bytes, bytes | tuple[bytes, ...]]] = []
 
     def run(self, invocation: Invocation) -> Outcome:
@@ -325,7 +325,7 @@ class SystemInstance(Instance):
             return Outcome(Code.DENIED, b"{}")
         try:
             request = msgspec.json.decode(invocation.payload, type=_CHANNELS[invocation.channel])
-            access.check_sender(invocation.sender, self.decisions.access, request)
+            access.check_sender(invocation.sender, self.metadata.access, request)
             answer = self._decide(request, invocation)
         except (ClusterError, msgspec.DecodeError, ValueError) as error:
             # The answer is replicated, so nodes of all releases must make the same one: these texts never change.
@@ -335,11 +335,11 @@ class SystemInstance(Instance):
         return Outcome(Code.OK, msgspec.json.encode(answer), writes, writes, len(writes), 1)
 
     def _decide(self, request: Struct, invocation: Invocation) -> dict[str, Any]:
-        now = self.decisions
+        now = self.metadata
         if isinstance(request, Construct):
             first = nodes.first_nodes(request.nodes, invocation.now_ms)
             placement = PlacementSettings(replication_factor=request.replication_factor)
-            self.decisions = Decisions(1, _map_of(request), nodes=first, members_epoch=1, placement=placement)
+            self.metadata = ClusterMetadata(1, _map_of(request), nodes=first, members_epoch=1, placement=placement)
             return {"version": 1}
         version = now.version + 1
         if isinstance(request, Part):
@@ -361,46 +361,46 @@ class SystemInstance(Instance):
         if isinstance(request, nodes.Settings):
             return self._settle(request, version, invocation.now_ms)
         if isinstance(request, recoveries.Recover):
-            self.decisions = recoveries.decide(request, now, invocation.now_ms)
-            return {"version": self.decisions.version}
+            self.metadata = recoveries.decide(request, now, invocation.now_ms)
+            return {"version": self.metadata.version}
         if isinstance(request, access.Join):
-            self.decisions = access.join(request, now, invocation.now_ms)
-            return {"version": self.decisions.version, "changed": self.decisions is not now}
+            self.metadata = access.join(request, now, invocation.now_ms)
+            return {"version": self.metadata.version, "changed": self.metadata is not now}
         if isinstance(request, access.AccessRequest):
             return self._change_access(request, version, invocation)
         if isinstance(request, held_alarms.Release):
             held = held_alarms.decide(request, now.held_alarms, invocation.now_ms)
-            self.decisions = replace(now, version=version, held_alarms=held)
+            self.metadata = replace(now, version=version, held_alarms=held)
             return {"version": version}
         if isinstance(request, balances.Fund):
             self._space(request.space)
             paid = balances.decide(request, now.balances, caller_of(str(invocation.sender)), invocation.now_ms)
-            self.decisions = replace(now, version=version, balances=paid)
+            self.metadata = replace(now, version=version, balances=paid)
             return {"version": version}
         if isinstance(request, settings.Configure):
             return self._configure(request, version, invocation)
         if isinstance(request, Require):
             if request.protocol > now.protocol:
-                self.decisions = replace(now, version=version, protocol=request.protocol)
-            return {"version": self.decisions.version, "changed": self.decisions is not now}
+                self.metadata = replace(now, version=version, protocol=request.protocol)
+            return {"version": self.metadata.version, "changed": self.metadata is not now}
         assert isinstance(request, Isolate)
         if len(now.isolated) >= ISOLATED_MAX:
             raise ValueError(f"a cluster isolates at most {ISOLATED_MAX} commands")
         item = Isolated(request.shard, request.index, request.offset, request.reason, str(invocation.sender))
-        self.decisions = replace(now, version=version, isolated=(*now.isolated, item))
+        self.metadata = replace(now, version=version, isolated=(*now.isolated, item))
         return {"version": version}
 
     def _take_part(self, request: Part, version: int) -> dict[str, Any]:
-        now, part = self.decisions, _part_of(request)
+        now, part = self.metadata, _part_of(request)
         name = bundle_hash(part)
         self.new_bundles.append((name, part))
         if name not in now.parts:
             parts, rules = (*now.parts, name)[-PARTS_MAX:], max(now.bundle_format, PARTS_FORMAT_MIN)
-            self.decisions = replace(now, version=version, parts=parts, bundle_format=rules)
-        return {"version": self.decisions.version, "part": name.hex()}
+            self.metadata = replace(now, version=version, parts=parts, bundle_format=rules)
+        return {"version": self.metadata.version, "part": name.hex()}
 
     def _deploy(self, request: Deploy | DeployParts, invocation: Invocation, version: int) -> dict[str, Any]:
-        now = self.decisions
+        now = self.metadata
         bundle: bytes | tuple[bytes, ...]
         if isinstance(request, Deploy):
             bundle = _bundle_of(request)
@@ -417,27 +417,27 @@ class SystemInstance(Instance):
         after = spaces.deploy(request, code_hash, before, str(invocation.sender), invocation.now_ms, rises=rises)
         if after is not before:
             self._put(after, version)
-            self.decisions = replace(self.decisions, bundle_format=max(now.bundle_format, rules))
+            self.metadata = replace(self.metadata, bundle_format=max(now.bundle_format, rules))
         if isinstance(bundle, tuple):
             waiting = tuple(part for part in now.parts if part not in bundle)
-            self.decisions = replace(self.decisions, version=version, parts=waiting)
+            self.metadata = replace(self.metadata, version=version, parts=waiting)
         self.new_bundles.append((code_hash, bundle))
-        return {"version": self.decisions.version, "changed": after is not before}
+        return {"version": self.metadata.version, "changed": after is not before}
 
     def _space(self, name: str) -> Space:
-        found = next((space for space in self.decisions.spaces if space.name == name), None)
+        found = next((space for space in self.metadata.spaces if space.name == name), None)
         if found is None:
             raise UnknownSpace(f"no space {name!r} is deployed", space=name[:63])
         return found
 
     def _put(self, space: Space, version: int) -> None:
-        now = self.decisions
+        now = self.metadata
         known = {each.name: each for each in now.spaces} | {space.name: space}
         sorted_spaces = tuple(known[name] for name in sorted(known))
-        self.decisions = replace(now, version=version, spaces=sorted_spaces)
+        self.metadata = replace(now, version=version, spaces=sorted_spaces)
 
     def _place(self, request: Place, version: int) -> dict[str, Any]:
-        now = self.decisions
+        now = self.metadata
         if now.shard_map is None:
             raise ValueError(f"the map has no shard {request.shard}")
         try:
@@ -446,11 +446,11 @@ class SystemInstance(Instance):
             raise ValueError(f"the map has no shard {request.shard}") from None
         changed = shard_map is not now.shard_map
         if changed:
-            self.decisions = replace(now, version=version, shard_map=shard_map)
-        return {"version": self.decisions.version, "shard_map_version": shard_map.version, "changed": changed}
+            self.metadata = replace(now, version=version, shard_map=shard_map)
+        return {"version": self.metadata.version, "shard_map_version": shard_map.version, "changed": changed}
 
     def _split(self, request: SplitRequest | Divided, version: int) -> dict[str, Any]:
-        now = self.decisions
+        now = self.metadata
         if now.shard_map is None:
             raise ValueError("there is no map yet")
         if isinstance(request, SplitRequest):
@@ -460,53 +460,53 @@ class SystemInstance(Instance):
             after = apply_split(now.shard_map, split, LogIndex(request.configured), request.replicas)
         changed = after is not now.shard_map
         if changed:
-            self.decisions = replace(now, version=version, shard_map=after)
-        return {"version": self.decisions.version, "child": split.child, "changed": changed}
+            self.metadata = replace(now, version=version, shard_map=after)
+        return {"version": self.metadata.version, "child": split.child, "changed": changed}
 
     def _change_nodes(self, request: nodes.NodeRequest, version: int, now_ms: int) -> dict[str, Any]:
-        now = self.decisions
+        now = self.metadata
         if isinstance(request, nodes.SetStanding):
             access.check_standing(request, now.access)
         after = nodes.decide(request, now.nodes, now.members_epoch, now.shard_map, now_ms)
         changed = after is not now.nodes
         if changed:
-            self.decisions = replace(now, version=version, nodes=after, members_epoch=now.members_epoch + 1)
-        return {"version": self.decisions.version, "members_epoch": self.decisions.members_epoch, "changed": changed}
+            self.metadata = replace(now, version=version, nodes=after, members_epoch=now.members_epoch + 1)
+        return {"version": self.metadata.version, "members_epoch": self.metadata.members_epoch, "changed": changed}
 
     def _settle(self, request: nodes.Settings, version: int, now_ms: int) -> dict[str, Any]:
-        after = nodes.settle(request, self.decisions.placement, now_ms)
-        changed = after != self.decisions.placement
+        after = nodes.settle(request, self.metadata.placement, now_ms)
+        changed = after != self.metadata.placement
         if changed:
-            self.decisions = replace(self.decisions, version=version, placement=after)
-        return {"version": self.decisions.version, "changed": changed}
+            self.metadata = replace(self.metadata, version=version, placement=after)
+        return {"version": self.metadata.version, "changed": changed}
 
     def _configure(self, request: settings.Configure, version: int, invocation: Invocation) -> dict[str, Any]:
         self._space(request.space)
-        now, by = self.decisions, caller_of(str(invocation.sender))
+        now, by = self.metadata, caller_of(str(invocation.sender))
         after = settings.decide(request, now.settings, by, invocation.now_ms)
         changed = after is not now.settings
         if changed:
             newer = settings.needs_newer_nodes(request)
             protocol = max(now.protocol, access.LIMITS_PROTOCOL_VERSION) if newer else now.protocol
-            self.decisions = now = replace(now, version=version, settings=after, protocol=protocol)
+            self.metadata = now = replace(now, version=version, settings=after, protocol=protocol)
             if now.access.secure:
                 (newest,) = (each.changes[-1] for each in after if each.space == request.space)
                 noted = access.noted(now.access, replace(newest, what=f"settings of {request.space}: {newest.what}"))
-                self.decisions = replace(self.decisions, access=noted)
-        return {"version": self.decisions.version, "changed": changed}
+                self.metadata = replace(self.metadata, access=noted)
+        return {"version": self.metadata.version, "changed": changed}
 
     def _change_access(self, request: access.AccessRequest, version: int, invocation: Invocation) -> dict[str, Any]:
-        now = self.decisions
+        now = self.metadata
         after = access.change(request, now, caller_of(str(invocation.sender)), invocation.now_ms)
         if after is not now:
-            self.decisions = replace(after, version=version)
-        return {"version": self.decisions.version, "changed": after is not now}
+            self.metadata = replace(after, version=version)
+        return {"version": self.metadata.version, "changed": after is not now}
 
     def dump(self) -> bytes:
-        return self.decisions.encode()
+        return self.metadata.encode()
 
     def size_bytes(self) -> int:
-        return 1024 + 128 * (len(self.decisions.spaces) + len(self.decisions.isolated) + len(self.decisions.nodes))
+        return 1024 + 128 * (len(self.metadata.spaces) + len(self.metadata.isolated) + len(self.metadata.nodes))
 
     def admits(self, who: Principal, channel: str = "") -> bool:
         return who.authority == OPERATOR.authority
@@ -528,9 +528,9 @@ class SystemInstance(Instance):
     def view(self, who: Principal, arguments: bytes = b"") -> Unredacted:
         shown = [
             {"name": space.name, "code_hash": space.code_hash.hex(), "deployments": space.deployments}
-            for space in self.decisions.spaces
+            for space in self.metadata.spaces
         ]
-        return Unredacted(msgspec.json.encode({"version": self.decisions.version, "spaces": shown}))
+        return Unredacted(msgspec.json.encode({"version": self.metadata.version, "spaces": shown}))
 
     def projection(self, who: Principal, arguments: bytes = b"") -> Projection:
         return _Whole(self, who)

@@ -15,7 +15,7 @@ from cluster.config import SHARDS_MAX
 from cluster.errors import InvalidPayload
 from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, check_node
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION
-from cluster.shard.model.directory import Decisions, Isolated
+from cluster.shard.model.directory import ClusterMetadata, Isolated
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import MapState, Placement
 from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery
@@ -68,7 +68,7 @@ def check(request: Recover) -> None:
         raise InvalidPayload("a shard does not go on from a node that is lost")
 
 
-def decide(request: Recover, now: Decisions, now_ms: int) -> Decisions:
+def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     """The decisions after a recovery. Raises what `cluster.shardmap.nodes.without` raises."""
     lost = tuple([NodeId(node) for node in sorted(set(request.lost))])
     rows = tuple([row.kept() for row in request.shards])
@@ -88,7 +88,7 @@ def decide(request: Recover, now: Decisions, now_ms: int) -> Decisions:
     )
 
 
-def _above(now: Decisions, request: Recover) -> Decisions:
+def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:
     """Decisions that every survivor takes for newer than its copy, which may be from a history that is lost now."""
     shard_map, behind = now.shard_map, max(0, request.version - 1 - now.version)
     return replace(

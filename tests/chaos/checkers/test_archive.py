@@ -11,11 +11,11 @@ from chaos.checkers.archive import Archive
 from chaos.checkers.violation import Violation
 from cluster.archive.logs import LogPart, encode_log
 from cluster.archive.names import code_name, log_name
+from cluster.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.pump.archiving.logs import CODE_PATIENCE_MS
 from cluster.raft.configuration import encode
 from cluster.raft.messages import Configuration, Run
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 SHARD = ShardId(1)
 CONFIGURED = encode(Configuration((ReplicaId(1),)))
@@ -30,8 +30,8 @@ class Shipped:
         self.hold = SimpleNamespace(released=False)
         raft, cache = SimpleNamespace(snapshot=SimpleNamespace(index=0)), SimpleNamespace(generation=0)
         self.replica = SimpleNamespace(replica=ReplicaId(1), raft=raft, cache=cache, archive=self.hold)
-        self.node = SimpleNamespace(name=NodeId("n1"), pump=SimpleNamespace(replicas={SHARD: self.replica}), clock_ms=0.0)
-        self.commands: dict[tuple[ShardId, int], list[Command]] = defaultdict(list)
+        self.node = SimpleNamespace(name=NodeId("n1"), core=SimpleNamespace(replicas={SHARD: self.replica}), clock_ms=0.0)
+        self.commands: dict[tuple[ShardId, int], list[LogCommand]] = defaultdict(list)
         consensus = SimpleNamespace(committed={SHARD: committed}, commands=self.commands)
         world = SimpleNamespace(consensus=consensus, marks=self.marks, running=list, nodes={self.node.name: self.node})
         world.scenario = SimpleNamespace(archive=True)
@@ -94,7 +94,7 @@ def test_everything_arrives_in_the_end() -> None:
 @pytest.mark.parametrize("comes", [True, False])
 def test_commands_wait_for_their_code_but_not_for_ever(comes: bool) -> None:
     shipped, code = Shipped(), bytes(range(32))
-    shipped.commands[(SHARD, 2)] = [Command(int(CommandKind.CREATE), "space", "key", "", b"{}", "who", b"", 0, 0, code)]
+    shipped.commands[(SHARD, 2)] = [LogCommand(int(CommandKind.CREATE), "space", "key", "", b"{}", "who", b"", 0, 0, code)]
     shipped.checker.entry_committed(shipped.commands[(SHARD, 2)])
     shipped.node.clock_ms += CODE_PATIENCE_MS - 1
     shipped.ship(1, 1)

@@ -14,11 +14,11 @@ from chaos.checkers.violation import Violation
 from cluster.errors import BalanceExhausted
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 SHARD, INDEX, TERM = 1, 7, 2
 LOGGED_MS, RAN_MS = 100.0, 300.0
-COMMAND = Command(CommandKind.SEND, SPACE, "t0", "ring", b"{}", "c0@sim", b"session", 1, 0, b"")
+COMMAND = LogCommand(CommandKind.SEND, SPACE, "t0", "ring", b"{}", "c0@sim", b"session", 1, 0, b"")
 
 
 def refuse_and_run(sent_ms: float, *, runs_first: bool) -> None:

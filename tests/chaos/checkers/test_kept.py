@@ -10,11 +10,11 @@ import pytest
 
 from chaos.checkers.kept import Kept
 from chaos.checkers.violation import Violation
-from cluster.pump.replicas.splits import SplitExecutor
+from cluster.core.replicas.splits import SplitExecutor
 from cluster.shard.persistence.split_data import NO_HEIR
-from tests.pump.replicas.test_splits import AT, CHILD, KEYS, PARENT
-from tests.pump.replicas.test_splits_with_one_history import back_after_splits
-from tests.pump.world import SimulatedNode
+from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT
+from tests.core.replicas.test_splits_with_one_history import back_after_splits
+from tests.core.world import SimulatedNode
 
 
 def disk_of(node: SimulatedNode) -> SimpleNamespace:
@@ -30,25 +30,25 @@ def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pyte
     if deletes:
         monkeypatch.setattr(SplitExecutor, "_heir_of", lambda *_: NO_HEIR)
     world, only = back_after_splits(AT)
-    nodes = {name: SimpleNamespace(name=name, pump=node.pump, disk=disk_of(node)) for name, node in world.nodes.items()}
-    shard_map = world.others(only)[0].pump.router.map
+    nodes = {name: SimpleNamespace(name=name, core=node.core, disk=disk_of(node)) for name, node in world.nodes.items()}
+    shard_map = world.others(only)[0].core.router.map
     seen = SimpleNamespace(nodes=nodes, running=nodes.values, story=SimpleNamespace(leaving=()))
     seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf, splits_ms=(0.0,))
     seen.splits = SimpleNamespace(shard_map=shard_map)
     seen.documents_of = lambda shard: [("tally", key) for key in KEYS if shard_map.shard_of("tally", key) == shard]
     checker = Kept(seen)  # type: ignore[arg-type]
 
-    def apply(now_ms: float, apply=only.pump.apply):  # type: ignore[no-untyped-def]
+    def apply(now_ms: float, apply=only.core.apply):  # type: ignore[no-untyped-def]
         output = apply(now_ms)
         checker.applied(nodes[only.name])  # type: ignore[arg-type]
         return output
 
-    monkeypatch.setattr(only.pump, "apply", apply)
+    monkeypatch.setattr(only.core, "apply", apply)
 
     def cleared() -> bool:
         for node in nodes.values():
             checker.turned(node)  # type: ignore[arg-type]
-        return CHILD in only.pump.replicas and only.pump.replicas[PARENT].stored.leaving is None
+        return CHILD in only.core.replicas and only.core.replicas[PARENT].stored.leaving is None
 
     world.run_until(lambda: cleared() and not checker._whole, 120_000)
     if deletes:
@@ -75,7 +75,7 @@ def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
 ) -> None:
     """Its document went from shard 1 to 2 to 3. passed: the shards that had the row at a split. held: those that stay."""
     replicas = {shard: SimpleNamespace(id=shard, replica=1) for shard in held}
-    seen = SimpleNamespace(running=lambda: [SimpleNamespace(name="n1", pump=SimpleNamespace(replicas=replicas))])
+    seen = SimpleNamespace(running=lambda: [SimpleNamespace(name="n1", core=SimpleNamespace(replicas=replicas))])
     seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf)
     seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 3))
     checker = Kept(seen)  # type: ignore[arg-type]
@@ -88,8 +88,8 @@ def test_a_member_that_was_away_excuses_lost_history_only_if_it_was_replaced(rep
     """If it has stayed, then a healthy replica was removed with the only copy."""
     leader = SimpleNamespace(id=1, replica=1, leads=True, stored=SimpleNamespace(lacking=True, asked_in_vain=False))
     leader.raft = SimpleNamespace(configuration=SimpleNamespace(places=[(1, "n1"), (2, "n2")]))
-    waiting = SimpleNamespace(name="n1", pump=SimpleNamespace(replicas={1: leader}, liveness=SimpleNamespace(_peers={})))
-    away = SimpleNamespace(name="n2", pump=SimpleNamespace(replicas={} if replaced else {1: SimpleNamespace(id=1, replica=2)}))
+    waiting = SimpleNamespace(name="n1", core=SimpleNamespace(replicas={1: leader}, liveness=SimpleNamespace(_peers={})))
+    away = SimpleNamespace(name="n2", core=SimpleNamespace(replicas={} if replaced else {1: SimpleNamespace(id=1, replica=2)}))
     seen = SimpleNamespace(nodes={}, running=lambda: [waiting, away], story=SimpleNamespace(leaving=()))
     seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf, splits_ms=())
     seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 1))

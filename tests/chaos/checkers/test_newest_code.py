@@ -16,7 +16,7 @@ from cluster.ids import NodeId, ReplicaId
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Consistency, Kind, Reply
 from cluster.shard.model.compilations import Compilations
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 
 OLD, NEW = b"first", b"second"
 PLACES = tuple((ReplicaId(number), NodeId(name)) for number, name in enumerate("abc", 1))
@@ -33,8 +33,8 @@ def read_old_view(running: str, compiled: str) -> None:
         cache=SimpleNamespace(directory=directory, owns=lambda *name: True, get=lambda *name: unborn),
         raft=SimpleNamespace(configuration=Configuration(tuple(dict(PLACES)), places=PLACES)),
     )
-    pumps = {name: SimpleNamespace(directory=directory, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
-    nodes: Any = {name: SimpleNamespace(name=name, up=name in running, lives=1, pump=pump) for name, pump in pumps.items()}
+    cores = {name: SimpleNamespace(directory=directory, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
+    nodes: Any = {name: SimpleNamespace(name=name, up=name in running, lives=1, core=core) for name, core in cores.items()}
     world: Any = SimpleNamespace(
         scenario=SimpleNamespace(authored=None),
         nodes=nodes,
@@ -42,7 +42,7 @@ def read_old_view(running: str, compiled: str) -> None:
         divergences=SimpleNamespace(differs=lambda name, epoch: False),
     )
     checker = NewestCode(world, [OLD, NEW])
-    checker.ran(nodes["a"], 1, 1, 0, Command(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD)))
+    checker.ran(nodes["a"], 1, 1, 0, LogCommand(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD)))
     call = Call(1, "c0", Kind.READ, (SPACE, "k"), "", b"", Consistency.LINEARIZABLE, False, 0.0, NOWHERE, NOWHERE)
     checker.asked(call)
     call.reply = Reply(1, 1, 1)

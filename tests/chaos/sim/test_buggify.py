@@ -11,7 +11,7 @@ import pytest
 from chaos.sim.buggify import SITES
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.reads.connections import GRACE_MS
-from tests.pump.lobby import leader_of, view, watch, with_lobby
+from tests.core.lobby import leader_of, view, watch, with_lobby
 
 
 @pytest.mark.parametrize("site", ["early_checkpoint", "early_compaction"])
@@ -23,11 +23,11 @@ def test_a_new_leader_finds_a_connection_whose_record_a_site_has_just_saved(site
     world.run(200)
     others = world.others(dying)
     dying.crash()
-    world.run_until(lambda: any(node.pump.replicas[shard].intake._index_unread for node in others))
+    world.run_until(lambda: any(node.core.replicas[shard].request_tracker._index_unread for node in others))
     leader = leader_of(world)
-    replica = leader.pump.replicas[shard]
+    replica = leader.core.replicas[shard]
     assert replica.cache.unsaved
-    node: Any = SimpleNamespace(pump=leader.pump, clock_ms=world.now_ms)
+    node: Any = SimpleNamespace(core=leader.core, clock_ms=world.now_ms)
     assert SITES[site](node, replica, random.Random(0))
     assert not replica.cache.unsaved
     world.run(2 * GRACE_MS)

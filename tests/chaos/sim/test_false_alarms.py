@@ -26,10 +26,10 @@ from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.snapshot.history import HistoryPuller
 from cluster.session.operations import Kind, Operation
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -57,15 +57,15 @@ def cluster(*work: Work, shards: int = 1, **more: Any) -> Iterator[World]:
 def leader_without(world: World, name: Name) -> SimulatedNode:
     """The leader, when the work is done and a document has left its memory."""
     world.run_until(world.now_ms + 3_000.0)
-    leader = next(node for node in world.running() if node.pump.replicas[SHARD].serves)
-    assert leader.pump.replicas[SHARD].cache.peek(*name) is None
+    leader = next(node for node in world.running() if node.core.replicas[SHARD].serves)
+    assert leader.core.replicas[SHARD].cache.peek(*name) is None
     return leader
 
 
 def rot_at_leader(world: World, name: Name) -> None:
     """Let a record rot that nobody reads any more."""
     leader = leader_without(world, name)
-    key = keys.record(keys.records_prefix(SHARD, leader.pump.replicas[SHARD].cache.generation), DocumentId(*name))
+    key = keys.record(keys.records_prefix(SHARD, leader.core.replicas[SHARD].cache.generation), DocumentId(*name))
     value = leader.disk.peek(Family.RECORDS, key)
     assert value is not None
     leader.disk.corrupt(Family.RECORDS, key, value[:-1] + bytes([value[-1] ^ 1]))
@@ -151,9 +151,9 @@ def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
     with cluster(Work(0.0, 0, Kind.CREATE, *name, "", b"{}"), shards=2) as world:
         shard_of = world.splits.shard_map.shard_of
         world.run_until(world.now_ms + 500.0)
-        leaders = {shard: node for node in world.running() for shard, each in node.pump.replicas.items() if each.serves}
+        leaders = {shard: node for node in world.running() for shard, each in node.core.replicas.items() if each.serves}
         deciding, forking = leaders[SYSTEM_SHARD].name, leaders[shard_of(*flows.FORK)].name
-        leaders[shard_of(*name)].ask(lambda pump, now_ms: pump.changes.transfer(shard_of(*name), deciding, now_ms))
+        leaders[shard_of(*name)].ask(lambda core, now_ms: core.changes.transfer(shard_of(*name), deciding, now_ms))
         world.run_until(world.now_ms + 500.0)
         for link in (deciding, forking), (forking, deciding):
             world.network.cut(link, 60_000.0)
@@ -170,15 +170,15 @@ def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(mo
 
     def after_a_snapshot_and_a_handover(club: _Club) -> None:
         away.restart()
-        replica = away.pump.replicas[SHARD]
+        replica = away.core.replicas[SHARD]
         assert world.run_until(world.now_ms + 5_000.0, lambda: replica.stored.lacking is not None)
-        leader.ask(lambda pump, now_ms: pump.changes.transfer(SHARD, away.name, now_ms))
+        leader.ask(lambda core, now_ms: core.changes.transfer(SHARD, away.name, now_ms))
         assert world.run_until(world.now_ms + 1_000.0, lambda: replica.serves)
         read_history(club)
 
     monkeypatch.setattr(_Club, "_read_history", after_a_snapshot_and_a_handover)
     with cluster(work_counted=True) as world:
-        leader = next(node for node in world.running() if node.pump.replicas[SHARD].serves)
+        leader = next(node for node in world.running() if node.core.replicas[SHARD].serves)
         away = next(node for node in world.running() if node is not leader)
         away.kill(1.0)
         count_work(world)
@@ -189,7 +189,7 @@ def test_a_survivor_that_gave_up_log_is_lost_only_when_it_has_a_base_behind_the_
 
     def with_a_gap(node: LoneNode, what: str, holds: Callable[[], bool]) -> None:
         if what == "the archive lacks something":
-            replica = node.pump.replicas[SHARD]
+            replica = node.core.replicas[SHARD]
             assert replica.archive is not None
             stream, begun = node.driver.open_stream(lambda events: None), replica.applied
             for number in range(1, 21):

@@ -16,7 +16,7 @@ from chaos.sim.workload import Work
 from chaos.sim.world import World
 from cluster.ids import ShardId
 from cluster.session.operations import Kind
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.storage.engine import Family
 
 pytestmark = pytest.mark.slow
@@ -47,7 +47,7 @@ def write(world: World) -> None:
 
 
 def leader_and_others(world: World) -> tuple[SimulatedNode, list[SimulatedNode]]:
-    leader = next(node for node in world.nodes.values() if node.pump.replicas[SHARD].leads)
+    leader = next(node for node in world.nodes.values() if node.core.replicas[SHARD].leads)
     return leader, [node for node in world.nodes.values() if node is not leader]
 
 
@@ -61,14 +61,14 @@ def leave_behind(world: World, node: SimulatedNode) -> None:
 
 def damage(node: SimulatedNode) -> None:
     """Do what apply does when it reads a rotten record."""
-    node.pump.replicas[SHARD].found_unreadable("a record is rotten", Turn())
+    node.core.replicas[SHARD].found_unreadable("a record is rotten", ReadyBuilder())
 
 
 @pytest.mark.slow
 def test_others_that_are_well_keep_a_state_however_far_one_is_behind(world: World) -> None:
     _, others = leader_and_others(world)
     leave_behind(world, others[0])
-    assert others[0].pump.replicas[SHARD].raft.last_index < others[1].pump.replicas[SHARD].raft.snapshot.index
+    assert others[0].core.replicas[SHARD].raft.last_index < others[1].core.replicas[SHARD].raft.snapshot.index
     assert keeps_state(SHARD, others)
 
 

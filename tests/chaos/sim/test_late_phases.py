@@ -20,8 +20,8 @@ from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.lanes import Lane
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.lanes import Lane
 from cluster.session.operations import Kind
 
 pytestmark = pytest.mark.slow
@@ -51,7 +51,7 @@ def cluster(given: Scenario) -> Iterator[World]:
 def test_settings_are_not_expected_to_pass_a_frame_that_a_slow_link_still_holds() -> None:
     """Frames keep their order, so one that drew a long delay before healing holds up its lane. Idle replicas are equal."""
     with cluster(scenario(LEDGER)) as world:
-        system, other = (next(node for node in world.running() if node.pump.replicas[shard].serves) for shard in (0, 1))
+        system, other = (next(node for node in world.running() if node.core.replicas[shard].serves) for shard in (0, 1))
         assert system is not other
         world.network.links[system.name, other.name].arrives_ms[Lane.RAFT] = world.now_ms + 3_000.0
         _converge(world)

@@ -34,7 +34,7 @@ def leaders(world: World) -> dict[ShardId, tuple[int, SimulatedNode]]:
     """The term and the node of the newest leader of each shard."""
     found: dict[ShardId, tuple[int, SimulatedNode]] = {}
     for node in world.nodes.values():
-        for shard, replica in node.pump.replicas.items():
+        for shard, replica in node.core.replicas.items():
             if replica.leads and replica.raft.term > found.get(shard, (0, node))[0]:
                 found[shard] = (replica.raft.term, node)
     return found

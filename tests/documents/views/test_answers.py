@@ -15,8 +15,8 @@ from cluster.documents.state.lists import ListType
 from cluster.documents.views.record_redaction import redactor_of
 from cluster.errors import InvalidBundle
 from cluster.session.operations import Kind, Reply
+from tests.core.waiting import authored
 from tests.documents.conftest import Stage, handler_source, loaded
-from tests.pump.waiting import authored
 
 BOARD = """
 from cluster import Command, Document, Principal, Record, Refused, Tally, Text, anyone, field, on, read

@@ -60,7 +60,7 @@ class Node:
         self.context = cast(
             AdminContext,
             SimpleNamespace(
-                pump=SimpleNamespace(
+                core=SimpleNamespace(
                     node="n1",
                     directory=self,
                     bundle=lambda code: b"code",
@@ -76,8 +76,8 @@ class Node:
         )
 
     @property
-    def decisions(self) -> Any:
-        return msgspec.structs.replace(self.cluster.instance.decisions, spaces=self.spaces)
+    def metadata(self) -> Any:
+        return msgspec.structs.replace(self.cluster.instance.metadata, spaces=self.spaces)
 
     decide = SystemDocumentClient.decide
 
@@ -92,7 +92,7 @@ class Node:
         pass
 
     async def wait_for_version(self, version: int) -> None:
-        assert self.cluster.instance.decisions.version == version
+        assert self.cluster.instance.metadata.version == version
 
     async def add(self, name: str = "staff") -> Row:
         return await access.add_authority(self.context, {"name": name, "reason": "people", "issuer": "", "anonymous": False})
@@ -209,13 +209,13 @@ async def test_delegates_wait_until_every_node_knows_them_and_keep_older_ones_ou
     node.context.versions = lambda: {"n2": 2}
     with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
         await access.grant_role(node.context, given)
-    assert (required_version(node.decisions), node.decisions.semantics) == (2, 2)
+    assert (required_version(node.metadata), node.metadata.semantics) == (2, 2)
     node.context.versions = lambda: {"n2": 3}
     assert await access.grant_role(node.context, given) == {"changed": True}
     listed = await access.list_access(node.context, {})
     assert listed["grants"] == [{"principal": "shop@staff", "role": "ROLE_DELEGATE", "authority": "acme"}]
     assert await access.revoke_role(node.context, given) == {"changed": True}
-    assert (required_version(node.decisions), node.decisions.semantics) == (3, 3)
+    assert (required_version(node.metadata), node.metadata.semantics) == (3, 3)
 
 
 async def test_a_removed_authority_keeps_its_name_and_takes_its_roles_along() -> None:
@@ -238,7 +238,7 @@ async def test_a_removed_authority_keeps_its_name_and_takes_its_roles_along() ->
         await access.decide(node.context, {"do": "add_anonymous", "name": "acme", "spaces": ["chat"]})
     await node.add("acme")
     await access.remove_authority(node.context, removal)
-    assert [each.name for each in node.decisions.removed_authorities] == ["acme"]
+    assert [each.name for each in node.metadata.removed_authorities] == ["acme"]
     with pytest.raises(InvalidPayload, match="the cluster's own"):
         await access.remove_authority(node.context, {"name": "node", "reason": ""})
 
@@ -337,7 +337,7 @@ async def test_invitations_that_have_ended_make_room_after_a_clock_was_far_ahead
     """They end by the cluster's time, which stays ahead, and were forgotten only by the time of the system document."""
     node, ahead_ms = Node(), 365 * DAY_MS
     context = cast(Any, node.context)
-    context.pump.cluster_time = SimpleNamespace(read=lambda _: node.cluster.now_ms + ahead_ms, ahead_ms=ahead_ms)
+    context.core.cluster_time = SimpleNamespace(read=lambda _: node.cluster.now_ms + ahead_ms, ahead_ms=ahead_ms)
     for _ in range(INVITATIONS_MAX):
         await access.create_invitation(context, {"duration_ms": DAY_MS})
     with pytest.raises(InvalidRequest, match="at most 100 invitations"):
@@ -346,10 +346,10 @@ async def test_invitations_that_have_ended_make_room_after_a_clock_was_far_ahead
     context.versions = lambda: {"n0": 2}
     with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
         await access.create_invitation(context, {"duration_ms": DAY_MS})
-    assert node.decisions.protocol == 0
+    assert node.metadata.protocol == 0
     context.versions = dict
     await access.create_invitation(context, {"duration_ms": DAY_MS})
-    assert (len(node.decisions.access.invitations), required_version(node.decisions)) == (1, 3)
+    assert (len(node.metadata.access.invitations), required_version(node.metadata)) == (1, 3)
 
 
 async def test_a_token_that_was_made_between_two_revocations_of_one_second_is_revoked(monkeypatch: pytest.MonkeyPatch) -> None:

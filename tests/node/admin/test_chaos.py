@@ -19,7 +19,7 @@ async def cause(
 ) -> DelayedLinks:
     """Returns what n1 holds back."""
     nodes = [SimpleNamespace(node=name) for name in ("n1", "n2", "n3")]
-    context = SimpleNamespace(chaos=allowed, pump=SimpleNamespace(node="n1"), nodes=lambda: nodes, delayed_links=DelayedLinks())
+    context = SimpleNamespace(chaos=allowed, core=SimpleNamespace(node="n1"), nodes=lambda: nodes, delayed_links=DelayedLinks())
     request = {"fault": fault, "duration_ms": duration_ms, "peers": peers, "delay_ms": delay_ms}
     await chaos.cause_fault(context, request, "olga@staff")
     return context.delayed_links

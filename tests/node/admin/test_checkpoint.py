@@ -10,7 +10,7 @@ from cluster.ids import DocumentId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.documents import checkpoint
 from cluster.session.operations import Kind
-from tests.pump.world import World
+from tests.core.world import World
 
 
 async def test_records_are_durable_although_the_storage_engine_stalled() -> None:
@@ -19,7 +19,7 @@ async def test_records_are_durable_although_the_storage_engine_stalled() -> None
     assert client.insist(Kind.CREATE, "a").failure is None
     assert client.insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None
     node = world.leader("a")
-    cache = node.pump.replicas[node.pump.router.shard_of("tally", "a")].cache
+    cache = node.core.replicas[node.core.router.shard_of("tally", "a")].cache
     record = cache.get("tally", "a").record()
     assert cache.stored(DocumentId("tally", "a")) != record
     loop = SimpleNamespace(turns=0, run_long=lambda work: work())
@@ -32,7 +32,7 @@ async def test_records_are_durable_although_the_storage_engine_stalled() -> None
 
     loop.wake = wake
     node.engine.refuse_writes(Overloaded("the storage engine stalls"))
-    context = cast(AdminContext, SimpleNamespace(pump=node.pump, engine=node.engine, loop=loop))
+    context = cast(AdminContext, SimpleNamespace(core=node.core, engine=node.engine, loop=loop))
     assert (await checkpoint(context, {"shard_id": None}))["records"] >= 1
     assert cache.stored(DocumentId("tally", "a")) == record
     assert node.unsynced_batches == 0

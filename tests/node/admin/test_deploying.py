@@ -40,25 +40,25 @@ async def test_a_rollback_that_may_drop_nothing_names_the_fields_and_changes_not
     node = SimulatedNode(0, 1_900_000_000_000, None)
     node.deploy("note", bundle.from_source(FIRST).encode())
     node.deploy("note", bundle.from_source(FIRST.replace("version=1", "version=2") + "    stars: int = 0\n").encode())
-    before = node.pump.directory.space("note")
+    before = node.core.directory.space("note")
 
     async def run_long(work: Any) -> Any:
         return work()
 
     code = SimpleNamespace(run_long=run_long)
-    context: Any = SimpleNamespace(pump=node.pump, code=code)  # without a system document: nothing may be sent to it
+    context: Any = SimpleNamespace(core=node.core, code=code)  # without a system document: nothing may be sent to it
     answer = await spaces.roll_back_space(context, {"space": "note", "keep_fields": True})
     assert (answer["held_back"], answer["fields_dropped"]) == (True, ["stars"])
-    assert node.pump.directory.space("note") == before
+    assert node.core.directory.space("note") == before
 
 
 async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> None:
     node = SimulatedNode(0, 1_900_000_000_000, None)
     for space in ("note", "note2"):
         node.deploy(space, bundle.from_source(FIRST, name="note").encode())
-    context: Any = SimpleNamespace(pump=node.pump)
-    space = node.pump.directory.space("note")
-    newest = node.pump.directory.program(space.code_hash)
+    context: Any = SimpleNamespace(core=node.core)
+    space = node.core.directory.space("note")
+    newest = node.core.directory.program(space.code_hash)
 
     async def refused(name: str) -> str:
         after = BundleLoader().load(bundle.from_source(FIRST + "    stars: int = 0\n", name=name).encode())
@@ -79,11 +79,11 @@ async def test_heartbeats_go_on_while_a_node_compiles_code(tmp_path: Path, monke
         n2 = prepared(tmp_path / "n2", join=(address,))
         await n2.start()
         try:
-            await comes(lambda: n2.node in n1.pump.connected and n1.pump.liveness.repeatable is not None)
+            await comes(lambda: n2.node in n1.core.connected and n1.core.liveness.repeatable is not None)
             load, heard = BundleLoader.load, []
 
             def repeated() -> int:
-                return n1.loop.long_steps.repeated + n2.loop.long_steps.repeated
+                return n1.loop.stall_heartbeats.repeated + n2.loop.stall_heartbeats.repeated
 
             def load_slowly(loader: BundleLoader, code: bytes) -> Any:
                 before, until_s = repeated(), time.monotonic() + 10

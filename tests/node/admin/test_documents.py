@@ -15,7 +15,7 @@ from cluster.node.admin.context import AdminContext, EpochsRead
 from cluster.session.operations import Kind
 from cluster.shard.model.entries import decode_row
 from cluster.storage.history import HistoryStore
-from tests.pump.world import SimulatedNode, World
+from tests.core.world import SimulatedNode, World
 
 NOTHING = cast(AdminContext, SimpleNamespace())
 DOCUMENT = {"space": "tally", "key": "a"}
@@ -29,7 +29,7 @@ async def test_a_patch_that_cannot_be_read_is_refused(patch: bytes) -> None:
 
 def context_of(node: SimulatedNode) -> AdminContext:
     code = SimpleNamespace(run_long=lambda work: asyncio.sleep(0, work()))
-    return cast(AdminContext, SimpleNamespace(pump=node.pump, engine=node.engine, code=code, histories=EpochsRead()))
+    return cast(AdminContext, SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochsRead()))
 
 
 def request(epoch: int = 0, index: int = 0, limit: int = 0) -> dict[str, Any]:
@@ -56,7 +56,7 @@ async def test_a_page_of_history_reads_only_what_it_shows(monkeypatch: pytest.Mo
     monkeypatch.setattr(documents, "decode_row", lambda body: decoded.append(body) or decode_row(body))
     pages = [await documents.read_history(context_of(node), request(1, first, 100)) for first in range(1, 601, 100)]
     assert [each["position"]["index"] for page in pages for each in page["commands"]] == list(range(1, 601))
-    assert len(decoded) <= node.pump.replicas[ShardId(1)].raft.last_index + len(pages)
+    assert len(decoded) <= node.core.replicas[ShardId(1)].raft.last_index + len(pages)
 
 
 async def test_epochs_are_looked_up_once_for_all_pages(monkeypatch: pytest.MonkeyPatch) -> None:

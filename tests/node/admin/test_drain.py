@@ -7,35 +7,35 @@ from typing import Any, cast
 
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.drain import _empty_nodes, change_standing
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shardmap.nodes import RegisteredNode, Standing
-from tests.pump.world import tallies
+from tests.core.world import tallies
 
 
 async def test_a_drain_does_not_cancel_a_decommission() -> None:
     leaving = RegisteredNode(NodeId("n2"), Standing.DECOMMISSIONING, b"", "10.0.0.2", 7401, 7402, 7400)
-    pump = SimpleNamespace(
-        directory=SimpleNamespace(decisions=Decisions(nodes=(leaving,))),
+    core = SimpleNamespace(
+        directory=SimpleNamespace(metadata=ClusterMetadata(nodes=(leaving,))),
         router=SimpleNamespace(map=SimpleNamespace(shards=())),
     )
     nothing_sent = SimpleNamespace(registered_node=lambda name: leaving)
     request = {"node_id": "n2", "standing": "NODE_STANDING_DRAINING", "dry_run": False}
-    answer = await change_standing(cast(Any, pump), [], cast(Any, nothing_sent), request)
+    answer = await change_standing(cast(Any, core), [], cast(Any, nothing_sent), request)
     assert (answer["standing"], answer["changed"]) == ("NODE_STANDING_DECOMMISSIONING", False)
 
 
 def test_no_node_is_removed_while_a_shard_has_no_leader() -> None:
     """That shard may have moved to the node without telling the system shard. An old hint is no proof of a leader."""
     world, client = tallies("a", nodes=3, shards=1, registry=True)
-    pump = world.join("n4", client).pump
+    core = world.join("n4", client).core
     assert client.decide("node", do="standing", node="n4", standing=Standing.DECOMMISSIONING).failure is None
-    world.run_until(lambda: _empty_nodes(pump) == ["n4"])
+    world.run_until(lambda: _empty_nodes(core) == ["n4"])
     leader = world.leader_of(ShardId(1))
     for node in world.nodes.values():
-        if node is not leader and node.pump is not pump:
+        if node is not leader and node.core is not core:
             node.crash()
-    world.run_until(lambda: not leader.pump.replicas[ShardId(1)].leads)
+    world.run_until(lambda: not leader.core.replicas[ShardId(1)].leads)
     world.run(1_000)
-    for shard in pump.router.map.shards:
-        pump.router.hint(shard.shard, leader.name)
-    assert _empty_nodes(pump) == []
+    for shard in core.router.map.shards:
+        core.router.hint(shard.shard, leader.name)
+    assert _empty_nodes(core) == []

@@ -139,21 +139,21 @@ async def test_a_node_that_has_not_heard_of_a_split_misses_nothing_in_the_new_sh
     ):
         await client.admin("DeploySpace", space="notes", files=files(FIRST))
         await client.send("notes", "a", "add", {"text": "precious"})
-        before, at = node.pump.router.map, key_hash("notes", "a")
+        before, at = node.core.router.map, key_hash("notes", "a")
         (shard,) = (each.shard for each in before.shards if each.start <= at < each.end)
         await client.admin("SplitShard", shard_id=shard, at=at)
-        await comes(lambda: len(node.pump.router.map.shards) > len(before.shards))
+        await comes(lambda: len(node.core.router.map.shards) > len(before.shards))
         await client.read("notes", "a")
 
         async def call(method: Any, _shard: int, request: Any) -> Any:
             answer: Any = spaces.find_held_as_leader if method is FIND_HELD else spaces.find_pending_as_leader
-            return await answer(cast(Any, SimpleNamespace(pump=node.pump, loop=node.loop)), request)
+            return await answer(cast(Any, SimpleNamespace(core=node.core, loop=node.loop)), request)
 
         behind: Any = SimpleNamespace(
-            pump=SimpleNamespace(router=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
+            core=SimpleNamespace(router=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
         )
         assert await spaces._held(behind, "notes", ["name"], Plan()) == ["name"]
         with pytest.raises(Unavailable, match="was just split"):
             await spaces._pending_handlers(behind, "notes", frozenset({"remind"}))
-        behind.pump.router.map = node.pump.router.map
+        behind.core.router.map = node.core.router.map
         assert await spaces._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()

@@ -15,7 +15,7 @@ from cluster.node.admin.faults import list_divergences, list_halted
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import Divergence, Remedy
-from tests.pump.world import SimulatedNode, World
+from tests.core.world import SimulatedNode, World
 
 SHARD = ShardId(1)
 
@@ -25,7 +25,7 @@ async def halted(node: SimulatedNode, *, down: SimulatedNode | None = None) -> l
     nodes = [
         SimpleNamespace(node=each.name, state=State.DEAD if each is down else State.ALIVE) for each in node.world.nodes.values()
     ]
-    context = cast(AdminContext, SimpleNamespace(pump=node.pump, nodes=lambda: nodes))
+    context = cast(AdminContext, SimpleNamespace(core=node.core, nodes=lambda: nodes))
     rows: list[Any] = (await list_halted(context, {}))["halted"]
     return rows
 
@@ -36,8 +36,8 @@ async def test_the_document_whose_command_ends_processes_is_named() -> None:
     client = world.start()
     assert client.insist(Kind.CREATE, "a").failure is None
     halts = next(node for node in world.nodes.values() if node is not world.leader("a"))
-    replica = halts.pump.replicas[SHARD]
-    world.run_until(lambda: replica.applied == world.leader("a").pump.replicas[SHARD].applied)
+    replica = halts.core.replicas[SHARD]
+    world.run_until(lambda: replica.applied == world.leader("a").core.replicas[SHARD].applied)
     replica.health = replica.health.after(HealthEvent.APPLY_FAILED, "it ended the process twice", 0)
     assert client.insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None
     world.run_until(lambda: replica.raft.commit_index > replica.applied)
@@ -65,9 +65,9 @@ async def test_observers_are_told_which_field_differs_and_not_what_is_in_it(who:
     what = ("chat", "lobby", 1, 2, 3, 0, "join", ("state",), "members/ann@acme")
     report = Divergence(SHARD, *what, (), (n1,), n1, False, Remedy.HEALED, 1)
     reports = SimpleNamespace(listed=lambda replica_of: [report])
-    directory = SimpleNamespace(decisions=SimpleNamespace(access=access))
-    pump = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), directory=directory)
-    rows: list[Any] = (await list_divergences(cast(AdminContext, SimpleNamespace(pump=pump)), {}, who))["divergences"]
+    directory = SimpleNamespace(metadata=SimpleNamespace(access=access))
+    core = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), directory=directory)
+    rows: list[Any] = (await list_divergences(cast(AdminContext, SimpleNamespace(core=core)), {}, who))["divergences"]
     assert [row["field"] for row in rows] == [field]
 
 
@@ -78,8 +78,8 @@ async def test_a_voter_that_takes_nothing_is_listed_by_its_leader_too() -> None:
     assert client.insist(Kind.CREATE, "a").failure is None
     leader = world.leader("a")
     silent = next(node for node in world.nodes.values() if node is not leader)
-    replica = silent.pump.replicas[SHARD]
-    world.run_until(lambda: replica.applied == leader.pump.replicas[SHARD].applied)
+    replica = silent.core.replicas[SHARD]
+    world.run_until(lambda: replica.applied == leader.core.replicas[SHARD].applied)
     assert await halted(leader) == await halted(silent) == []
     replica.health = replica.health.after(HealthEvent.LOG_CONTRADICTED, "two leaders")
     assert world.client(leader.name).insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None

@@ -15,8 +15,8 @@ from cluster.node.admin.documents import fork_document
 from cluster.node.system_document import SystemDocumentClient
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.model.document import decode_record
-from tests.pump.files.album import ALBUM, SOURCE, opened
-from tests.pump.world import Client
+from tests.core.files.album import ALBUM, SOURCE, opened
+from tests.core.world import Client
 
 
 async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> Any:
@@ -26,8 +26,8 @@ async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> A
         more = {"space": operation.space, "principal": operation.principal}
         return client.insist(Kind(operation.kind), operation.key, "", operation.payload, **more)
 
-    pump = client.node.pump
-    context: Any = SimpleNamespace(pump=pump, ask=ask, system_document=SystemDocumentClient(pump, ask))
+    core = client.node.core
+    context: Any = SimpleNamespace(core=core, ask=ask, system_document=SystemDocumentClient(core, ask))
     request = {"document": {"space": space, "key": "copy"}, "position": {"epoch": 1, "index": 1}, "seen_by": ""}
     return await fork_document(context, request | {"source": "album/wall", "code_hash": code, "state": state}, "ann@moot")
 
@@ -35,7 +35,7 @@ async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> A
 async def test_a_node_that_has_not_heard_of_a_deployment_asks_before_it_refuses() -> None:
     world, client = opened()
     client.result(Kind.SEND, "wall", "close", {}, **ALBUM)
-    replica = world.leader("wall", "album").pump.replicas[world.shard_of("wall", "album")]
+    replica = world.leader("wall", "album").core.replicas[world.shard_of("wall", "album")]
     record = decode_record(replica.cache.record(DocumentId("album", "wall")))
     late = world.others(client.node)[0]
     world.cut_off(late.name)

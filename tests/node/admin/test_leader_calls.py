@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from cluster.core.frames import pack_raft
 from cluster.errors import InvalidRequest, NotLeader, OutcomeUnknown, TooLarge
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin import leader_messages
@@ -24,9 +25,8 @@ from cluster.node.admin.leader_messages import (
     TransferLeaderRequest,
     TransferLeaderResponse,
 )
-from cluster.pump.frames import pack_raft
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.messages.turn import AnswerItem
+from cluster.shard.messages.ready import AnswerItem
 from cluster.transport.peer import FRAME_BYTES_MAX
 
 RECORDED = [
@@ -57,7 +57,7 @@ class Loop:
     """The part of `NodeLoop` that `LeaderCalls` uses. leader: who leads SHARD, by what this node knows."""
 
     def __init__(self, node: str, leader: str | None) -> None:
-        self.pump = SimpleNamespace(node=NodeId(node), routes=SimpleNamespace(locate=lambda shard: leader))
+        self.core = SimpleNamespace(node=NodeId(node), routes=SimpleNamespace(locate=lambda shard: leader))
         self.on_control: Callable[[Any, Operation], None]
         self.answers: list[Reply] = []
 

@@ -1,4 +1,4 @@
-"""What operators do with replicas and leaders. Moves themselves are in tests/pump/placement."""
+"""What operators do with replicas and leaders. Moves themselves are in tests/core/placement."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from cluster.node.admin import moves
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_messages import MoveReplicaRequest, TransferLeaderRequest
 from cluster.shardmap.nodes import Standing
-from tests.pump.moving import SHARD, followers, leader_of, started
-from tests.pump.world import World
+from tests.core.moving import SHARD, followers, leader_of, started
+from tests.core.world import World
 
 FOR_EVER_MS = 1 << 50
 
@@ -25,7 +25,7 @@ def context_of(world: World) -> AdminContext:
     nodes = [SimpleNamespace(node=name, state=State.ALIVE, registered=None) for name in world.nodes]
     loop = SimpleNamespace(wake=lambda: None)
     clocks = {"monotonic_ms": lambda: world.now_ms, "wall_ms": lambda: world.wall_ms}
-    return cast(AdminContext, SimpleNamespace(pump=leader_of(world).pump, loop=loop, nodes=lambda: nodes, **clocks))
+    return cast(AdminContext, SimpleNamespace(core=leader_of(world).core, loop=loop, nodes=lambda: nodes, **clocks))
 
 
 async def test_a_transfer_without_a_name_goes_to_no_node_that_should_not_lead(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -33,7 +33,7 @@ async def test_a_transfer_without_a_name_goes_to_no_node_that_should_not_lead(mo
     leader, (drained, other) = leader_of(world), followers(world)
 
     async def transferred(context: AdminContext, shard: ShardId) -> None:
-        world.run_until(lambda: context.pump.routes.leader(shard) not in (None, leader.name))
+        world.run_until(lambda: context.core.routes.leader(shard) not in (None, leader.name))
 
     monkeypatch.setattr(moves, "_wait_for_transfer", transferred)
     context = context_of(world)

@@ -18,18 +18,18 @@ class Node:
     def __init__(self, program: SystemProgram, instance: SystemInstance) -> None:
         self.program = program
         self.instance = instance
-        self.decisions = instance.decisions
-        pump = SimpleNamespace(directory=self, router=SimpleNamespace(map=MAP))
-        self.context = cast(AdminContext, SimpleNamespace(pump=pump, system_document=self, freezing=asyncio.Lock()))
+        self.metadata = instance.metadata
+        core = SimpleNamespace(directory=self, router=SimpleNamespace(map=MAP))
+        self.context = cast(AdminContext, SimpleNamespace(core=core, system_document=self, freezing=asyncio.Lock()))
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
         await asyncio.sleep(0)
-        before = self.instance.decisions
+        before = self.instance.metadata
         run(self.program, self.instance, channel, **payload)
-        return {"version": self.instance.decisions.version, "changed": self.instance.decisions is not before}
+        return {"version": self.instance.metadata.version, "changed": self.instance.metadata is not before}
 
     async def wait_for_version(self, version: int) -> None:
-        self.decisions = self.instance.decisions
+        self.metadata = self.instance.metadata
 
     async def freeze(self, shard: int, *, frozen: bool = True) -> None:
         await freeze_placement(self.context, {"shard_id": shard, "frozen": frozen})
@@ -39,6 +39,6 @@ async def test_shards_that_are_frozen_at_the_same_time_or_at_other_nodes_stay_fr
     program, instance = begun()
     first, second = Node(program, instance), Node(program, instance)
     await asyncio.gather(first.freeze(1), first.freeze(2))
-    assert instance.decisions.placement.frozen_shards == (1, 2)
+    assert instance.metadata.placement.frozen_shards == (1, 2)
     await second.freeze(1, frozen=False)
-    assert instance.decisions.placement.frozen_shards == (2,)
+    assert instance.metadata.placement.frozen_shards == (2,)

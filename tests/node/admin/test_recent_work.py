@@ -36,20 +36,20 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     times.note(2_000.0, 2, monotonic_ms())
     wall_ms = round(time.time() * 1000)
     failures = [HandlerFailure("e", DocumentId("burn", "hot"), 1, 1, "-alarm", "", at_ms, "") for at_ms in (0, wall_ms)]
-    intake = SimpleNamespace(workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)})
+    request_tracker = SimpleNamespace(workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)})
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
-    pump = SimpleNamespace(
-        directory=SimpleNamespace(work=work, decisions=SimpleNamespace(access=access), find_space=lambda name: space),
+    core = SimpleNamespace(
+        directory=SimpleNamespace(work=work, metadata=SimpleNamespace(access=access), find_space=lambda name: space),
         router=SimpleNamespace(shard_of=lambda space, key: 2),
-        replicas=dict.fromkeys((1, 2), SimpleNamespace(intake=intake)),
+        replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
         streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70})),
         liveness=SimpleNamespace(heard_ms=heard_ms.get),
     )
     context = SimpleNamespace(
         monotonic_ms=monotonic_ms,
         wall_ms=lambda: time.time() * 1000,
-        pump=pump,
+        core=core,
         times=times,
         loop=SimpleNamespace(sync_times=CallTimes()),
         packets=PeerPackets(dict),

@@ -20,7 +20,7 @@ async def test_a_node_that_runs_for_the_first_time_gets_a_moment_to_tell_its_key
     assert node.context.security is not None
     node.context.security.secrets = SimulatedSecrets("n1")
     node.cluster.join("n2", key="")
-    node.context.pump.connected.add(NodeId("n2"))
+    node.context.core.connected.add(NodeId("n2"))
     asyncio.get_running_loop().call_soon(node.cluster.join, "n2")
     assert await replace_secrets(node.context, 0, PLANNED) == 1
 

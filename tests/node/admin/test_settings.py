@@ -7,10 +7,10 @@ from typing import cast
 
 import pytest
 
+from cluster.core.clients.balances import ACCOUNTS
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.settings import configure_space
-from cluster.pump.clients.balances import ACCOUNTS
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
@@ -27,7 +27,7 @@ async def test_what_cannot_be_set_is_refused_before_it_is_decided(
     space: str, settings: dict[str, str], semantics: int, told: str
 ) -> None:
     directory = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)
-    context = cast(AdminContext, SimpleNamespace(pump=SimpleNamespace(directory=directory)))  # nothing can be sent
+    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(directory=directory)))  # nothing can be sent
     with pytest.raises(InvalidRequest, match=told):
         await configure_space(context, {"space": space, "settings": settings, "reason": ""})
 
@@ -51,9 +51,9 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
         semantics=SEMANTICS,
         compilations=SimpleNamespace(has=never),
     )
-    pump = SimpleNamespace(node="n1", connected=["n2"], directory=directory, decision_sync=SimpleNamespace(versions={"n2": 7}))
+    core = SimpleNamespace(node="n1", connected=["n2"], directory=directory, metadata_sync=SimpleNamespace(versions={"n2": 7}))
     system = SimpleNamespace(decide=decide, wait_for_version=wait_for_version)
-    context = cast(AdminContext, SimpleNamespace(pump=pump, system_document=system))
+    context = cast(AdminContext, SimpleNamespace(core=core, system_document=system))
     answer = await configure_space(context, {"space": "chat", "settings": {"steps_max": "5000"}, "reason": ""})
     assert (answer, sent) == ({"changed": True}, [CONFIGURE_CHANNEL])
 
@@ -64,6 +64,6 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
 async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(settings: dict[str, str]) -> None:
     """Deep nesting and thousands of digits have errors of their own."""
     directory = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
-    context = cast(AdminContext, SimpleNamespace(pump=SimpleNamespace(directory=directory)))
+    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(directory=directory)))
     with pytest.raises(InvalidSetting):
         await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})

@@ -12,6 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.errors import InvalidRequest
 from cluster.gossip.messages import MEBIBYTES_MAX, Address, Load, State, Tags
 from cluster.ids import NodeId
@@ -25,18 +27,16 @@ from cluster.node.call_times import CallTimes
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.peer_packets import PeerPackets
 from cluster.node.resource_usage import MEBIBYTE, coarse, measure
-from cluster.pump.archiving.config import ArchiveConfig
-from cluster.pump.replicas.lagging import LAGGING_AFTER_MS
 from cluster.session.operations import Kind
-from tests.pump.archiving.store import add, shard_of
-from tests.pump.archiving.store import leader_of as leader_in
-from tests.pump.archiving.store import started as archived
-from tests.pump.moving import SHARD, followers, leader_of, move, started, step_of
-from tests.pump.replicas.test_lagging import started as deaf_world
-from tests.pump.replicas.test_lagging import write
-from tests.pump.waiting import clocks, make, send, view
-from tests.pump.waiting import leader_of as timed_leader
-from tests.pump.world import SimulatedNode, World
+from tests.core.archiving.store import add, shard_of
+from tests.core.archiving.store import leader_of as leader_in
+from tests.core.archiving.store import started as archived
+from tests.core.moving import SHARD, followers, leader_of, move, started, step_of
+from tests.core.replicas.test_lagging import started as deaf_world
+from tests.core.replicas.test_lagging import write
+from tests.core.waiting import clocks, make, send, view
+from tests.core.waiting import leader_of as timed_leader
+from tests.core.world import SimulatedNode, World
 
 
 def names(*nodes: str) -> frozenset[NodeId]:
@@ -46,7 +46,7 @@ def names(*nodes: str) -> frozenset[NodeId]:
 def test_while_voters_are_exchanged_the_old_and_the_new_ones_count() -> None:
     world = started()
     leaving = followers(world)[0]
-    leader = leader_of(world).pump
+    leader = leader_of(world).core
 
     def joint() -> bool:
         step_of(world, leaving, "n4")
@@ -62,8 +62,8 @@ def test_a_node_without_a_replica_knows_the_voters_from_the_map() -> None:
     leaving = followers(world)[0]
     move(world, leaving, "n4")
     moved = (names("n1", "n2", "n3", "n4") - {leaving},)
-    world.run_until(lambda: all(dict(voters_by_shard(node.pump))[SHARD] == moved for node in world.nodes.values()))
-    assert SHARD not in world.nodes[NodeId(leaving)].pump.replicas
+    world.run_until(lambda: all(dict(voters_by_shard(node.core))[SHARD] == moved for node in world.nodes.values()))
+    assert SHARD not in world.nodes[NodeId(leaving)].core.replicas
 
 
 @given(st.integers(min_value=0, max_value=1 << 32))
@@ -115,7 +115,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         cast(
             AdminContext,
             SimpleNamespace(
-                pump=node.pump,
+                core=node.core,
                 security=None,
                 times=CallTimes(),
                 loop=SimpleNamespace(sync_times=CallTimes()),
@@ -169,7 +169,7 @@ async def test_the_clock_of_a_node_is_known_while_it_is_connected_also_if_gossip
     world.run(400)
     address = Address("h", 1, 2, 3)
     nodes = [NodeStatus(name, address, Tags(), State.DEAD if name == wrong else State.ALIVE, 1, None) for name in world.nodes]
-    context = cast(AdminContext, SimpleNamespace(pump=world.nodes[NodeId("n1")].pump, nodes=lambda: nodes))
+    context = cast(AdminContext, SimpleNamespace(core=world.nodes[NodeId("n1")].core, nodes=lambda: nodes))
 
     async def ahead_ms() -> dict[str, int | None]:
         return {row["node_id"]: row["clock_ahead_ms"] for row in (await list_nodes(context, {}))["nodes"]}
@@ -207,7 +207,7 @@ async def test_an_operator_has_documents_that_are_ahead_right_sooner() -> None:
             node.clock_ahead_ms = ahead_ms
         world.run(400)
         send(client, "a", "arm", name=f"at{ahead_ms}", after_ms=10_000)
-    contexts = [cast(AdminContext, SimpleNamespace(pump=node.pump)) for node in world.nodes.values()]
+    contexts = [cast(AdminContext, SimpleNamespace(core=node.core)) for node in world.nodes.values()]
     for context in contexts:
         await set_document_speed(context, {"speed_percent": 50})
     leader = timed_leader(world, "a")
@@ -239,7 +239,7 @@ async def test_a_node_with_an_archive_tells_how_far_that_is() -> None:
         "replaces": False,
         "lacks_files": False,
         "files_to_fetch": 0,
-        "archive_id": leader.pump.archiver.identity.id.hex(),
+        "archive_id": leader.core.archiver.identity.id.hex(),
         "unidentified": False,
         "shards_without_packs": [],
         "restorable": told["restorable"],
@@ -275,8 +275,8 @@ async def test_a_look_at_thousands_of_shards_lets_others_run_in_between() -> Non
 async def test_a_list_of_thousands_of_shards_lets_others_run_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin_context, "PIECE", 1)
     world = World(shards=3)
-    pump = next(iter(world.nodes.values())).pump
-    listing = asyncio.create_task(list_shards(cast(AdminContext, SimpleNamespace(pump=pump)), {}))
+    core = next(iter(world.nodes.values())).core
+    listing = asyncio.create_task(list_shards(cast(AdminContext, SimpleNamespace(core=core)), {}))
     await asyncio.sleep(0)
     assert not listing.done()
     assert [row["shard_id"] for row in (await listing)["shards"]] == [0, 1, 2, 3]

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.node.admin.upgrade import finish_upgrade
-from tests.pump.world import tallies
+from tests.core.world import tallies
 
 
 async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():

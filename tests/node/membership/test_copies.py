@@ -29,14 +29,14 @@ async def test_a_copy_does_not_start_while_the_original_runs(tmp_path: Path) -> 
         original = prepared(tmp_path / "original")
         await original.start()
         try:
-            await comes(lambda: original.node in n1.pump.connected and n1.node in original.pump.connected)
+            await comes(lambda: original.node in n1.core.connected and n1.node in original.core.connected)
             port = original.config.peer_port
             await comes(lambda: known(n1, "n2").peer_port == port)  # the new address is registered after the connection
             with pytest.raises(IdentityFenced, match="n2 runs already"):
                 await prepared(tmp_path / "copy").start()
             assert load_directory_identity(tmp_path / "copy") == before, "it was no boot"
             assert known(n1, "n2").peer_port == port
-            assert original.node in n1.pump.connected
+            assert original.node in n1.core.connected
         finally:
             await original.stop()
 
@@ -57,7 +57,7 @@ async def test_of_two_copies_that_start_together_one_goes_on(tmp_path: Path) -> 
         try:
             with pytest.raises(IdentityFenced, match="start it again"):
                 ended.result()
-            await comes(lambda: n1.node in survivor.pump.connected and known(n1, "n2").peer_port == survivor.config.peer_port)
+            await comes(lambda: n1.node in survivor.core.connected and known(n1, "n2").peer_port == survivor.config.peer_port)
             assert not going_on.done()
         finally:
             await survivor.stop()

@@ -13,12 +13,12 @@ import pytest
 
 from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode, NodeConfig
+from cluster.core import node_metadata
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId
 from cluster.node.membership.data_directory import CORRUPT_FILE, DAMAGED, STORE
 from cluster.node.node import Node
-from cluster.pump import node_metadata
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shardmap.map import bootstrap
 from cluster.storage.bundles import note_named
 from cluster.storage.engine import Batch, Family
@@ -78,7 +78,7 @@ async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_sta
     batch.delete_range(Family.HISTORY, b"\xff", b"\xff\xff")  # as when the replica is replaced
     node._engine.write(batch)
     node._engine._compact(Family.HISTORY, [(b"\xff", b"\xff\xff")])
-    node.pump.save_records(None)
+    node.core.save_records(None)
     node.loop.wake()
     with pytest.raises(StorageDamaged):
         await asyncio.wait_for(node.wait(), 20)
@@ -96,7 +96,7 @@ async def test_a_store_with_the_only_copy_of_a_shard_stays(tmp_path: Path, copie
     config = await with_damaged_table(tmp_path / "d", Family.BUNDLES, 3)
     shard_map = bootstrap([each.node_id for each in config.initial_nodes], 3, copies)
     engine = RocksEngine.open(tmp_path / "d" / STORE)
-    node_metadata.keep_directory(engine, msgspec.msgpack.encode(Decisions(1, shard_map.state)))
+    node_metadata.keep_directory(engine, msgspec.msgpack.encode(ClusterMetadata(1, shard_map.state)))
     engine.close()
     node = Node(config)
     with pytest.raises(StorageDamaged):

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster.core import node_metadata
 from cluster.errors import StorageDamaged, WrongCluster
 from cluster.ids import NodeId
 from cluster.node.membership.data_directory import DAMAGED, STORE, open_directory
-from cluster.pump import node_metadata
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 from cluster.storage.rocks import RocksEngine, RocksSettings

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from cluster.access import SecretsInForce
 from cluster.cli.ports import choose_ports
+from cluster.core import node_metadata
+from cluster.core.deploy.metadata import read_metadata
 from cluster.errors import Unavailable
 from cluster.node.admin import secrets as admin
 from cluster.node.membership import bootstrap
 from cluster.node.membership.credentials import newest_credentials
 from cluster.node.node import Node
-from cluster.pump import node_metadata
-from cluster.pump.deploy.decisions import read_decisions
 from cluster.security.secrets import Secrets, SecretsFolder
 from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured
 from tests.node.membership.test_credentials import invite, no_room, secrets_of
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 
 
 def context_of(node: Node) -> Any:
-    return SimpleNamespace(pump=node.pump, security=secrets_of(node).admin, system_document=node._system_document, nodes=list)
+    return SimpleNamespace(core=node.core, security=secrets_of(node).admin, system_document=node._system_document, nodes=list)
 
 
 async def rotate(node: Node, *, stolen: bool) -> int:
@@ -38,11 +38,11 @@ async def test_the_decision_about_new_secrets_is_durable_before_they_are(
 ) -> None:
     """After a power cut in between, their maker heard only who had them, and that was nobody."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
-        own, engine, now = secrets_of(node), node._engine, node.pump.directory.decisions
+        own, engine, now = secrets_of(node), node._engine, node.core.directory.metadata
         sync, store, steps = type(engine).sync, SecretsFolder.store, list[str]()
 
         def noted_sync(self: Any) -> None:
-            steps.append(f"decision {read_decisions(node_metadata.directory(engine) or b'').access.secrets.number}")
+            steps.append(f"decision {read_metadata(node_metadata.directory(engine) or b'').access.secrets.number}")
             sync(self)
 
         def noted_store(self: SecretsFolder, secrets: Secrets) -> None:
@@ -52,7 +52,7 @@ async def test_the_decision_about_new_secrets_is_durable_before_they_are(
         monkeypatch.setattr(type(engine), "sync", noted_sync)
         monkeypatch.setattr(SecretsFolder, "store", noted_store)
         made = own.make_next(SecretsInForce(), 0, stolen=True)
-        node.pump.decision_sync.take(replace(now, version=now.version + 1, access=replace(now.access, secrets=made)))
+        node.core.metadata_sync.take(replace(now, version=now.version + 1, access=replace(now.access, secrets=made)))
         own.take_own(made)
         assert steps[-2:] == ["decision 1", "secrets 1"]
 
@@ -127,7 +127,7 @@ async def test_secrets_are_replaced_after_a_recovery_has_lost_the_decision_about
         stolen = own.text
         number = await rotate(node, stolen=True)
         assert own.text != stolen
-        assert node.pump.directory.decisions.access.secrets.safe_from == number == own.number
+        assert node.core.directory.metadata.access.secrets.safe_from == number == own.number
 
 
 @pytest.mark.parametrize("stolen", [False, True])

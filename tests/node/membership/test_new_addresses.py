@@ -60,7 +60,7 @@ def peer_ports(places: dict[str, Ports]) -> dict[str, int]:
 
 def seen_by(node: Node) -> dict[str, int]:
     """The nodes that this one sees alive, each with the peer port that its registry has."""
-    if not node.pump.directory.decisions.nodes:
+    if not node.core.directory.metadata.nodes:
         return {}
     statuses = [each for each in node._members.node_statuses() if each.state is State.ALIVE]
     return {each.node: each.registered.peer_port for each in statuses if each.registered is not None}
@@ -120,7 +120,7 @@ async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one
             async with running(tmp_path, second, {"n2": {"advertise_peer_port": deaf.getsockname()[1]}}):
                 await comes(lambda: bool(n1._members._relocated.addresses))
             async with running(tmp_path, second, {"n2": {}}) as (n2,), asyncio.timeout(25):
-                await comes(lambda: "n2" in n1.pump.connected)
+                await comes(lambda: "n2" in n1.core.connected)
                 await n2._system_document.send("placement", {"frozen": True})
                 await comes(lambda: all(seen_by(node) == peer_ports(places) for node in (n1, n2)))
 
@@ -139,7 +139,7 @@ async def test_a_node_whose_disk_is_full_goes_on_when_another_one_joins(
 
         monkeypatch.setattr(cluster_file, "replace_file", replace_unless_full)
         async with asyncio.timeout(TIMEOUT_S), running(tmp_path, {"n2": places["n2"]}, {"n2": {"join": (address,)}}):
-            await comes(lambda: "n2" in n1.pump.connected)
+            await comes(lambda: "n2" in n1.core.connected)
             monkeypatch.undo()
             await n1._system_document.send("placement", {"frozen": True})
             await comes(lambda: [each.node_id for each in n1._cluster_file.peers] == ["n1", "n2"])

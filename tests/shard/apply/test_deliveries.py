@@ -1,4 +1,4 @@
-"""What documents send each other, as commands in the log. How it works in a cluster is in tests/pump/clients/test_sends.py."""
+"""What documents send each other, as commands in the log. How it works in a cluster is in tests/core/clients/test_sends.py."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from cluster.documents.runtime import SENT_CHANNEL, Item, Settings
 from cluster.errors import DocumentDeleted, Overloaded
 from cluster.ids import DocumentId
 from cluster.shard.apply.deliveries import ForgetOrder
-from cluster.shard.model.deduplication import Heard, HeardItems
+from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, principal_of
-from tests.pump.world import failure_of
+from tests.core.world import failure_of
 from tests.shard.parts import Parts, with_tally
 
 
@@ -45,7 +45,7 @@ def test_an_item_that_comes_late_does_not_create_its_target_again() -> None:
 def test_a_document_that_forgets_somebody_is_not_written_for_that() -> None:
     parts = with_tally()
     live = parts.live("a")
-    live.heard = HeardItems([Heard("tally/b", (1, 2, 1), 0, b"")])
+    live.heard = DedupTable([DedupEntry("tally/b", (1, 2, 1), 0, b"")])
     order = msgspec.json.encode(ForgetOrder((("tally/b", (1, 2, 1)),)))
     assert parts.apply(parts.command(CommandKind.FORGET, "a", payload=order, principal=SUBSCRIBER))[0].failure is None
     assert (len(live.heard), list(parts.cache.unsaved)) == (0, [("tally", "a")])

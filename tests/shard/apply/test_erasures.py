@@ -10,9 +10,9 @@ from cluster.ids import DocumentId
 from cluster.session.identity import new_identity
 from cluster.session.operations import Kind, Reply
 from cluster.shard.apply.erasures import EraseOrder
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON, decode_record
-from cluster.shard.model.entries import Command, CommandKind, decode_row
+from cluster.shard.model.entries import CommandKind, LogCommand, decode_row
 from cluster.storage.engine import Family
 from tests.shard.parts import Parts
 
@@ -21,7 +21,7 @@ SECRET = 7_654_321
 A = DocumentId("tally", "a")
 
 
-def erase(parts: Parts, *, history: bool = False, **more: object) -> Command:
+def erase(parts: Parts, *, history: bool = False, **more: object) -> LogCommand:
     order = msgspec.json.encode(EraseOrder("she asked for it", history))
     return parts.command(CommandKind.ERASE, "a", ERASE_CHANNEL, order, principal="root@acme", **more)  # type: ignore[arg-type]
 
@@ -143,7 +143,7 @@ def test_the_chain_tells_nothing_of_an_epoch_that_ended_in_the_same_entry(semant
     for secret in (SECRET, SECRET + 1):
         parts = told()
         commands = [parts.add("a", secret), parts.command(CommandKind.DELETE, "a"), parts.create("a"), erase(parts)]
-        parts.commit(commands, Turn(), semantics=semantics)
+        parts.commit(commands, ReadyBuilder(), semantics=semantics)
         chains.add(parts.live("a").chain)
     assert len(chains) == (2 if semantics == 2 else 1)
 
@@ -154,7 +154,7 @@ def test_an_erasure_in_the_log_runs_on_a_frozen_document(frozen: str, semantics:
     """But leaders of release 0.2 log erasures that they refuse themselves."""
     parts = told()
     parts.live("a").frozen = frozen
-    parts.commit([erase(parts)], Turn(), semantics=semantics)
+    parts.commit([erase(parts)], ReadyBuilder(), semantics=semantics)
     assert decode_record(parts.live("a").record()).alive is (frozen == FREEZE_AFTER_DIVERGENCE and semantics == 2)
 
 
@@ -162,7 +162,7 @@ def test_an_erasure_in_the_log_runs_on_a_frozen_document(frozen: str, semantics:
 def test_a_leader_logs_no_erasure_while_replicas_differ(
     frozen: str, refusals: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     parts = told()
     parts.live("a").frozen = frozen
     replies, entries = parts.make_entries(parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked"))))
@@ -170,7 +170,7 @@ def test_a_leader_logs_no_erasure_while_replicas_differ(
 
 
 def test_an_erasure_that_ran_before_the_freeze_gets_its_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     parts = told()
     command = erase(parts, history=True, session=SESSION, sequence=4)
     (first,) = parts.apply(command)
@@ -184,7 +184,7 @@ def test_a_leader_erases_nothing_while_older_nodes_may_take_part(monkeypatch: py
     order = parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked for it")))
     (refused,), entries = parts.make_entries(order)
     assert (reason(refused), entries) == ("INVALID_REQUEST", [])
-    monkeypatch.setattr("cluster.shard.model.directory.Decisions.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
     refusals, ((command,),) = parts.make_entries(order)
     assert (refusals, command.kind, command.channel) == ([], CommandKind.ERASE, ERASE_CHANNEL)
 

@@ -10,8 +10,8 @@ from cluster.documents.runtime import Emission, Invocation, Outcome
 from cluster.ids import Principal
 from cluster.session.operations import EMITTED_OVERHEAD_BYTES, Delta
 from cluster.shard.apply.events import EVENTS_BYTES_MAX, EVENTS_MAX, note_events
-from cluster.shard.messages.turn import Turn
-from tests.pump.tally import TallyInstance
+from cluster.shard.messages.ready import ReadyBuilder
+from tests.core.tally import TallyInstance
 from tests.shard.parts import STREAM, Parts, with_tally
 
 ALICE, BOB = Principal("alice", "acme"), Principal("bob", "acme")
@@ -32,7 +32,7 @@ def emitting(monkeypatch: pytest.MonkeyPatch, *emitted: Emission) -> Parts:
 
 
 def watch(parts: Parts, number: int, who: Principal = ALICE, credit: int = 1 << 20, seen: tuple[int, int] | None = None) -> Any:
-    turn = Turn()
+    turn = ReadyBuilder()
     parts.fanout.open(parts.live("a"), STREAM, number, who, seen, credit, turn)
     return turn.deltas.get(STREAM, [])
 
@@ -55,7 +55,7 @@ def test_a_viewer_without_credit_misses_events_and_gets_the_state(monkeypatch: p
     watch(parts, 1, credit=1)
     parts.apply(parts.add("a", 5))
     assert parts.deltas == []
-    turn = Turn()
+    turn = ReadyBuilder()
     parts.fanout.grant(STREAM, 1, 1_000, turn)
     (delta,) = turn.deltas[STREAM]
     assert (delta.index, delta.emitted) == (2, None)

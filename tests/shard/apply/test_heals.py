@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cluster.shard.apply import heals
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, LiveDocument, decode_record
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from tests.shard.parts import Parts, with_tally
 
 
-def heal_of(live: LiveDocument, epoch: int) -> Command:
+def heal_of(live: LiveDocument, epoch: int) -> LogCommand:
     return heals.command(live.id, decode_record(live.record()), epoch, "replicas differed")
 
 

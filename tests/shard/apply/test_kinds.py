@@ -8,7 +8,7 @@ from cluster.documents import runtime
 from cluster.session.operations import COMMAND_KINDS, Kind
 from cluster.shard.apply.kinds import ASKED, KINDS
 from cluster.shard.model.entries import CommandKind
-from tests.pump.world import failure_of
+from tests.core.world import failure_of
 from tests.shard.parts import with_tally
 
 DELIVERY = b'{"item":[1,1,1],"fence":[1,0]}'

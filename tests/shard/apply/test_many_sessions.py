@@ -9,8 +9,8 @@ from hashlib import blake2b
 import pytest
 
 from cluster.session.operations import Reply
-from cluster.shard.messages.turn import Turn
-from cluster.shard.model.entries import SEMANTICS, Command
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import SEMANTICS, LogCommand
 from tests.shard.parts import STREAM, Parts, with_tally
 
 USERS, REMEMBERED_BEFORE = 4_000, 1_024
@@ -23,15 +23,15 @@ def session(number: int) -> bytes:
     return (1_700_000_000_000 + number).to_bytes(6, "big") + number.to_bytes(10, "big")
 
 
-def commit(parts: Parts, commands: list[Command], semantics: int) -> list[Reply]:
+def commit(parts: Parts, commands: list[LogCommand], semantics: int) -> list[Reply]:
     """Apply these commands in entries of these semantics."""
-    turn = Turn()
+    turn = ReadyBuilder()
     for start in range(0, len(commands), PER_ENTRY):
         parts.commit(commands[start : start + PER_ENTRY], turn, semantics=semantics)
     return turn.replies[STREAM]
 
 
-def sent(parts: Parts, numbers: Iterable[int], sequence: int) -> list[Command]:
+def sent(parts: Parts, numbers: Iterable[int], sequence: int) -> list[LogCommand]:
     return [parts.add("a", 1, session=session(number), sequence=sequence) for number in numbers]
 
 

@@ -6,16 +6,16 @@ import msgspec
 
 from cluster.session.operations import Kind
 from cluster.shard.apply.shelving import shelve_command, unshelve_command
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.reads.totals import Totals
-from tests.pump.tally import session_id
+from tests.core.tally import session_id
 from tests.shard.parts import TALLY, Parts
 
 
-def shelved(parts: Parts, cluster: bytes = b"") -> tuple[Command, Command]:
+def shelved(parts: Parts, cluster: bytes = b"") -> tuple[LogCommand, LogCommand]:
     """The commands that shelve the document as it is now, and bring it back."""
     live = parts.live("a")
     body = live.record()
@@ -75,7 +75,7 @@ def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_histo
     back = unshelve_command(live.id, live.record(), TALLY, row)
 
     parts = created()
-    turn = Turn()
+    turn = ReadyBuilder()
     for command in (parts.add("a", 1), away, back):  # the disk has none of this yet
         parts.commit([command], turn, awaited=False)
     parts.engine.write(turn.batch)
@@ -87,7 +87,7 @@ def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_histo
 def test_listings_and_aggregates_see_the_last_change_of_a_document_that_was_shelved_in_this_turn() -> None:
     parts = created()
     parts.apply(parts.add("a", 1))
-    parts.commit([shelved(parts)[0]], Turn(), awaited=False)  # the disk has neither the message nor the stub yet
+    parts.commit([shelved(parts)[0]], ReadyBuilder(), awaited=False)  # the disk has neither the message nor the stub yet
 
     page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
     assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from cluster.ids import LogIndex
 from cluster.shard.model.digest import SUMS_KEPT, AppliedDigest, difference
-from cluster.shard.model.entries import Command
+from cluster.shard.model.entries import LogCommand
 from cluster.storage.engine import Batch
 from tests.shard.parts import Parts
 
@@ -89,7 +89,7 @@ def test_an_entry_that_is_too_old_or_unknown_has_no_sum() -> None:
 def test_replay_gives_the_same_sums_and_begins_again_after_an_entry_that_a_record_contains() -> None:
     """The sum of an entry with skipped commands is unknown, because the record has a later state of the document."""
 
-    def entries(parts: Parts) -> list[list[Command]]:
+    def entries(parts: Parts) -> list[list[LogCommand]]:
         return [[parts.create("a"), parts.create("b")], [parts.add("a", 1)], [parts.add("b", 2)], [parts.add("a", 3)]]
 
     first = Parts()

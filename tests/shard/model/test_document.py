@@ -14,10 +14,10 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId
 from cluster.session import table
 from cluster.session.table import Answer
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument, Ran, decode_head, decode_record
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind
-from tests.pump.tally import session_id
+from tests.core.tally import session_id
 from tests.shard.parts import Parts, with_tally
 
 
@@ -63,7 +63,7 @@ def test_replay_skips_entries_that_the_record_contains() -> None:
     parts.save_all()
     restarted = Parts(parts.engine)
     before = restarted.live("a").record()
-    assert restarted.commit([parts.create("a"), parts.add("a", 1)], Turn(), awaited=False) == []
+    assert restarted.commit([parts.create("a"), parts.add("a", 1)], ReadyBuilder(), awaited=False) == []
     assert restarted.live("a").record() == before
 
 
@@ -75,7 +75,7 @@ def test_remembered_answers_are_limited_and_entries_of_the_first_release_keep_th
     monkeypatch.setattr(table, "ANSWERS_BYTES_MAX", bytes_max)
     parts = Parts()
     adds = [parts.add("a", 1_000, session=session_id(number)) for number in range(4)]
-    parts.commit([parts.create("a"), *adds], Turn(), semantics=semantics, awaited=False)
+    parts.commit([parts.create("a"), *adds], ReadyBuilder(), semantics=semantics, awaited=False)
     record = parts.live("a").record()
     kept = [bool(session.answers) for session in decode_record(record).sessions.sessions]
     assert kept == ([True] * 4 if semantics == SEMANTICS_MIN else [False, False, False, True])

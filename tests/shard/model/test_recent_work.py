@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.model.recent_work import NAMES_MAX, SLICE_S, SLICES, Part, RecentWork
 
 HOT, CALM = ("burn", "hot"), ("burn", "calm")
@@ -22,7 +22,9 @@ class Measured:
     def run(self, document: tuple[str, str], took_s: float, steps: dict[str, int]) -> None:
         """One message of each principal, with so many steps."""
         began_s, self.now_s = self.now_s, self.now_s + took_s
-        commands = [Command(int(CommandKind.SEND), *document, "spin", b"{}", principal, b"", 0, 0, b"") for principal in steps]
+        commands = [
+            LogCommand(int(CommandKind.SEND), *document, "spin", b"{}", principal, b"", 0, 0, b"") for principal in steps
+        ]
         self.work.ran(began_s, document, commands, [Outcome(Code.BUDGET, b"{}", steps=count) for count in steps.values()])
 
     def read(self, document: tuple[str, str], took_s: float, principal: str) -> None:
@@ -91,7 +93,7 @@ def test_a_simulation_notes_nothing() -> None:
 def test_each_handler_has_its_share_of_a_batch_and_nothing_that_came_after_it() -> None:
     measured = Measured()
     channels = {"spin": 999_800, "look": 0}
-    commands = [Command(int(CommandKind.SEND), *HOT, channel, b"{}", "eve@acme", b"", 0, 0, b"") for channel in channels]
+    commands = [LogCommand(int(CommandKind.SEND), *HOT, channel, b"{}", "eve@acme", b"", 0, 0, b"") for channel in channels]
     measured.now_s += 1.0
     measured.work.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"", steps=steps) for steps in channels.values()])
     measured.work.ran(measured.now_s - 0.5, HOT, commands[-1:])

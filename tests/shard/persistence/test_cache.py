@@ -20,7 +20,7 @@ from cluster.session.table import SESSION_MEMORY_BYTES, Answer
 from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.persistence.cache import CHECKPOINT_BYTES_MIN, IDLE_MS, IDLE_MS_MAX, WEIGHED_AT_ONCE
-from cluster.shard.persistence.walk import Walk
+from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks
 from cluster.shard.proposals.links import Links
@@ -28,7 +28,7 @@ from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.engine import Batch, Family
-from tests.pump.tally import TallyLoader
+from tests.core.tally import TallyLoader
 from tests.shard.parts import Parts, with_tally
 
 A = DocumentId("tally", "a")
@@ -244,7 +244,7 @@ def test_a_state_that_does_not_load_is_damage() -> None:
         lambda parts: Asks(parts.cache)._pending(("tally", "a"), "bob@acme"),
         lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches())._find(("tally", "a")),
         lambda parts: Links(parts.cache)._find(("tally", "a"), 0.0),
-        lambda parts: Walk(parts.cache, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
+        lambda parts: PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
         lambda parts: (parts.cache.touch(("tally", "a")), parts.make_entries()),
     ],
     ids=["alarms", "asks", "connections", "links", "a walk", "upgrades"],

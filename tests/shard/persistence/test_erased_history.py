@@ -5,12 +5,12 @@ from __future__ import annotations
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.shard.apply.shelving import shelve_command, unshelve_command
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
-from cluster.shard.model.entries import Command, CommandKind
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.persistence.last_rows import drop_packed, last_row
 from cluster.shard.persistence.snapshot import Lacking, Piece, StoredShard
-from cluster.shard.persistence.split_data import Heir, SplitLeftovers
+from cluster.shard.persistence.split_data import SplitChild, SplitLeftovers
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.engine import Batch, Family
 from cluster.storage.log import ShardLog
@@ -28,7 +28,7 @@ def get(parts: Parts, pieces: list[Piece]) -> None:
     """Have a replica store history that another one has sent."""
     stored = StoredShard(parts.records, parts.history, ShardLog.open(parts.engine, SHARD), parts.cache)
     stored.lacking = Lacking(LogIndex(0), LogIndex(99), b"")
-    turn = Turn()
+    turn = ReadyBuilder()
     stored.write_history(pieces, pieces[-1][0], turn)
     parts.write(turn)
 
@@ -70,7 +70,7 @@ def drop(parts: Parts) -> None:
     parts.engine.write(batch)
 
 
-def erased_and_shelved() -> tuple[Parts, Command]:
+def erased_and_shelved() -> tuple[Parts, LogCommand]:
     """A replica that was away until only the archive had the erasure, and the command that brings the document back."""
     away, parts = told(), told()
     parts.apply(erase(parts, history=True))
@@ -128,7 +128,7 @@ def test_an_old_shard_hands_over_nothing_that_the_new_one_has_erased() -> None:
     for name, body in history_of(erased):
         parts.history.beside(HEIR).put_named(batch, name, body)
     parts.engine.write(batch)
-    left = SplitLeftovers(Heir(HEIR, HASH_SPACE), parts.records, parts.history)
+    left = SplitLeftovers(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history)
     for _ in range(9):
         batch = Batch()
         left.step(0, (0, 0), batch, lambda document: None)

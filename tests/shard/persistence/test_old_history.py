@@ -6,12 +6,12 @@ import msgspec
 import pytest
 
 from cluster.ids import LogIndex, ShardId
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_first_row, decode_row, encode_row
 from cluster.shard.persistence.old_history import OldHistory, first_record
 from cluster.shard.persistence.snapshot import StoredShard
-from cluster.shard.persistence.split_data import Heir, SplitLeftovers
+from cluster.shard.persistence.split_data import SplitChild, SplitLeftovers
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.engine import Batch
 from cluster.storage.log import ShardLog
@@ -76,7 +76,7 @@ def test_so_can_one_that_the_archive_gives_back_in_the_turn_in_which_it_is_used(
     parts.replay(away)
     OldHistory(parts.cache, parts.history).cut(A, LATER_MS, batch := Batch())
     parts.engine.write(batch)
-    turn = Turn()
+    turn = ReadyBuilder()
     for command in (back, parts.add("a", 1)):
         parts.commit([command], turn, awaited=False)
         parts.cache.save_all(turn.batch)
@@ -117,7 +117,7 @@ def test_so_can_one_that_has_moved_to_a_new_shard_and_is_used_there_before_its_h
     theirs.put(batch := Batch(), theirs.generation, A, parts.live("a").record() if earlier else before)
     parts.engine.write(batch)
     parts.records.interval = (0, 1)
-    leaving, is_done = SplitLeftovers(Heir(HEIR, HASH_SPACE), parts.records, parts.history), False
+    leaving, is_done = SplitLeftovers(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history), False
     while not is_done:
         is_done = leaving.step(parts.cache.generation, (0, 1), batch := Batch(), lambda document: None)
         theirs.put(batch, theirs.generation, A, parts.live("a").record())
@@ -141,7 +141,7 @@ def test_a_replica_knows_what_history_it_lacks_by_the_records_that_it_gets() -> 
     parts.save_all()
     (piece,) = parts.records.scan_all(parts.cache.generation, b"", 1 << 20)
     stored = StoredShard(other.records, other.history, ShardLog.open(other.engine, SHARD), other.cache)
-    stored.begin(LogIndex(1), turn := Turn())
+    stored.begin(LogIndex(1), turn := ReadyBuilder())
     stored.write([piece], LogIndex(1), turn)
     assert stored.partial is not None
     assert stored.partial.through == decode_record(piece[1]).applied_through > 1

@@ -8,8 +8,8 @@ import pytest
 
 from cluster.ids import LogIndex, NodeId
 from cluster.session.operations import Kind, Operation
-from cluster.shard.messages.turn import NOBODY
-from cluster.shard.model.shares import HALF_LIFE_MS, KNOWN_MIN, Shares
+from cluster.shard.messages.ready import NOBODY
+from cluster.shard.model.fair_shares import HALF_LIFE_MS, KNOWN_MIN, FairShareAccounting
 from cluster.shard.proposals.admission import COMMANDS_MAX, PATIENCE_MS, SLICE_MS, WAIT_MS_MAX, Admission, Refused
 
 ROUND_MS = 5.0
@@ -29,7 +29,7 @@ class Leader:
         self.commit_ms = commit_ms
         self.batches_max = COMMANDS_MAX
         """An entry takes no more, as if they were large."""
-        self.shares = Shares(lambda: self.now_ms)
+        self.shares = FairShareAccounting(lambda: self.now_ms)
         self.admission = Admission(self.shares)
         self.entries: list[list[Operation]] = []
         self.refused: list[Refused] = []
@@ -385,7 +385,7 @@ def test_one_who_waits_for_each_answer_is_never_refused():
 
 def test_commands_that_take_very_long_rest_only_until_the_others_have_left():
     """The leader slept until they had their share again, for seconds in which the node had nothing to do."""
-    shares = Shares()
+    shares = FairShareAccounting()
     shares.worked(0.0, 5_000.0, 1)
     shares.worked(100.0, 1.0, 1)
     assert shares.rests_until_ms == 100.0 + HALF_LIFE_MS

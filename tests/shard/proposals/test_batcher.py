@@ -15,11 +15,11 @@ from cluster.ids import NodeId
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.thaws import ThawOrder
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.deployments import Deployment, Space
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, Command, CommandKind
+from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence import cache
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache
@@ -27,8 +27,8 @@ from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, bootstrap
-from tests.pump.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
-from tests.pump.world import failure_of
+from tests.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
+from tests.core.world import failure_of
 from tests.shard.parts import STREAM, TALLY, Parts, with_tally
 
 
@@ -40,7 +40,7 @@ def deployed(parts: Parts, bundle: bytes) -> None:
     """Deploy other code."""
     parts.store_code(bundle)
     timeline = (Deployment(TALLY, 1, "operator@moot", 0), Deployment(bundle_hash(bundle), 2, "operator@moot", 0))
-    parts.directory.absorb(Decisions(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
+    parts.directory.absorb(ClusterMetadata(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
 
 
 def test_payloads_are_stored_canonically_and_with_the_code_that_they_were_checked_against() -> None:
@@ -116,7 +116,7 @@ def with_system_document() -> Parts:
     parts = Parts()
     shard_map = base64.b64encode(bootstrap([NodeId("n1")], 1, 1).encode()).decode()
     first = msgspec.json.encode({"shard_map": shard_map})
-    parts.apply(Command(CommandKind.CREATE, SYSTEM_SPACE, SYSTEM_KEY, "", first, str(OPERATOR), b"", 0, 0, SYSTEM_CODE))
+    parts.apply(LogCommand(CommandKind.CREATE, SYSTEM_SPACE, SYSTEM_KEY, "", first, str(OPERATOR), b"", 0, 0, SYSTEM_CODE))
     return parts
 
 
@@ -353,7 +353,7 @@ def test_operations_wait_for_the_next_step_if_their_documents_take_long_to_load(
     ]
     order = []
     while arrived:
-        made = parts.batcher.make_entries(arrived, parts.now_ms, Turn())
+        made = parts.batcher.make_entries(arrived, parts.now_ms, ReadyBuilder())
         order.append([command.key for _, _, commands in made.entries for command in commands])
         arrived = made.left
     assert order == [["a"], ["b"], ["c"]]
@@ -362,7 +362,7 @@ def test_operations_wait_for_the_next_step_if_their_documents_take_long_to_load(
 def test_thousands_of_operations_become_a_few_entries_in_each_step() -> None:
     parts = ready()
     operations = [parts.operation(Kind.SEND, "a", "add") for _ in range(ENTRIES_AT_ONCE * COMMANDS_MAX + 1)]
-    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, Turn())
+    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder())
     assert [len(commands) for _, _, commands in made.entries] == [COMMANDS_MAX] * ENTRIES_AT_ONCE
     assert made.left == [(STREAM, operations[-1:])]
 
@@ -426,7 +426,7 @@ def test_a_message_waits_for_what_its_client_sent_before_if_that_may_let_it_in(m
     monkeypatch.setattr(TallyInstance, "admits", lambda instance, who, channel="": len(instance.numbers) > 1)
     joins, large = parts.operation(Kind.SEND, "a", "add"), parts.operation(Kind.SEND, "a", "add", MANY)
     arrived = [(STREAM, [joins, large]), (STREAM, [joins])]
-    made = parts.batcher.make_entries(arrived, parts.now_ms, Turn())
+    made = parts.batcher.make_entries(arrived, parts.now_ms, ReadyBuilder())
     assert ([len(commands) for _, _, commands in made.entries], made.refused) == ([1], [])
     assert made.left == [(STREAM, [large]), (STREAM, [joins])]
 
@@ -435,7 +435,7 @@ def test_one_step_decodes_a_bounded_number_of_values(decoded: list[int]) -> None
     parts = ready()
     wrong = MANY.replace(b"}", b',"x":""}')
     operations = [parts.operation(Kind.SEND, "a", "add", payload) for payload in (wrong, MANY, MANY)]
-    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, Turn())
+    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder())
     assert decoded == [len(wrong)]
     assert made.left == [(STREAM, operations[1:])]
 

@@ -1,4 +1,4 @@
-"""For which documents a leader brings messages. How it does that in a cluster is in tests/pump/clients/test_sends.py."""
+"""For which documents a leader brings messages. How it does that in a cluster is in tests/core/clients/test_sends.py."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cluster.raft.lineage import UNFORKED
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.shard.messages.items import Memory, Standing, encode
-from cluster.shard.persistence import walk
+from cluster.shard.persistence import pending_work
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
 from cluster.storage.keys import record_name
@@ -71,7 +71,7 @@ class Purses:
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(walk, "AT_ONCE", 2)
+    monkeypatch.setattr(pending_work, "AT_ONCE", 2)
 
 
 def test_documents_whose_code_is_missing_do_not_hold_up_those_after_them() -> None:

@@ -10,10 +10,10 @@ import pytest
 from cluster.ids import DocumentId, NodeId, Principal
 from cluster.session.operations import Delta
 from cluster.shard.apply import events
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.viewers import CrowdLimits
+from cluster.shard.reads.viewers import WatchGroupLimits
 from tests.documents.conftest import Stage
 
 SOURCE = """
@@ -90,12 +90,12 @@ class Room:
 
     def __init__(self, rule: dict[str, str]) -> None:
         self.stage, self.live = Stage(SOURCE.format(**rule)), LiveDocument(DocumentId("stage", "one"))
-        self.fanout = Fanout(crowds=CrowdLimits(viewers_min=2, joining_bytes=1))
+        self.fanout = Fanout(crowds=WatchGroupLimits(viewers_min=2, joining_bytes=1))
         self.stage.create()
         self.live.program, self.live.instance, self.live.epoch, self.live.index = self.stage.program, self.stage.instance, 1, 1
 
     def open(self, number: int, name: str, seen: tuple[int, int] | None = None, credit: int = 0, crowds: bool = False) -> Delta:
-        turn = Turn()
+        turn = ReadyBuilder()
         self.fanout.open(self.live, (NODE, number), 1, Principal(name, "acme"), seen, credit, turn, takes_crowds=crowds)
         return turn.deltas[NODE, number][0]
 
@@ -107,13 +107,13 @@ class Room:
             self.live.index += 1
             self.live.push_change(outcome, 1 << 20)
             events.note_events(self.live, outcome.emitted or [])
-        turn = Turn()
+        turn = ReadyBuilder()
         self.fanout.changed(self.live)
         self.fanout.flush(turn)
         return [delta for part in (*turn.earlier, turn.deltas) for deltas in part.values() for delta in deltas]
 
     def grant(self, number: int) -> Delta:
-        turn = Turn()
+        turn = ReadyBuilder()
         self.fanout.grant((NODE, number), 1, 1 << 20, turn)
         return turn.deltas[NODE, number][0]
 

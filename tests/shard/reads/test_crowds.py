@@ -9,23 +9,23 @@ from cluster.errors import InvalidArguments
 from cluster.ids import NodeId, Principal, ShardId
 from cluster.session.operations import Delta
 from cluster.shard.apply.events import note_events
-from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.viewers import CrowdLimits
-from tests.pump.tally import TallyInstance
+from cluster.shard.reads.viewers import WatchGroupLimits
+from tests.core.tally import TallyInstance
 from tests.shard.parts import Parts
 
 NODES = NodeId("n1"), NodeId("n2")
 SHARD = ShardId(7)
 TO_CROWDS = -7
-LIMITS = CrowdLimits(viewers_min=4, joining_bytes=1, credit_bytes=1_000)
+LIMITS = WatchGroupLimits(viewers_min=4, joining_bytes=1, credit_bytes=1_000)
 
 
 class Crowded(Parts):
     """`viewers` of a document, at two nodes in turns. Each has a stream of its own."""
 
-    def __init__(self, viewers: int = 8, limits: CrowdLimits = LIMITS) -> None:
+    def __init__(self, viewers: int = 8, limits: WatchGroupLimits = LIMITS) -> None:
         super().__init__()
         self.sent: dict[StreamKey, list[Delta]] = {}
         self.fanout = Fanout(shard=SHARD, crowds=limits)
@@ -34,7 +34,7 @@ class Crowded(Parts):
         self.joined = {stream: self.open(stream).crowd for stream in self.streams}
 
     def open(self, stream: StreamKey, credit: int = 1 << 20, *, takes_crowds: bool = True) -> Delta:
-        turn, who = Turn(), Principal(f"w{stream[1]}", "acme")
+        turn, who = ReadyBuilder(), Principal(f"w{stream[1]}", "acme")
         self.fanout.open(self.live("a"), stream, 1, who, None, credit, turn, takes_crowds=takes_crowds)
         return turn.deltas[stream][0]
 
@@ -44,7 +44,7 @@ class Crowded(Parts):
         self.apply(self.add("a", 5))
         return self.sent
 
-    def write(self, turn: Turn) -> None:
+    def write(self, turn: ReadyBuilder) -> None:
         for part in (*turn.earlier, turn.deltas):
             for stream, deltas in part.items():
                 self.sent.setdefault(stream, []).extend(deltas)
@@ -84,10 +84,10 @@ def test_a_crowd_is_asked_about_again_when_a_gate_may_say_something_new(monkeypa
 
 
 def test_a_crowd_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
-    parts = Crowded(limits=CrowdLimits(4, 1, 1))
+    parts = Crowded(limits=WatchGroupLimits(4, 1, 1))
     (sent,) = parts.change()[(NODES[0], TO_CROWDS)]
     assert parts.change() == parts.change() == {}
-    turn = Turn()
+    turn = ReadyBuilder()
     parts.fanout.grant((NODES[0], TO_CROWDS), sent.watch, sent.credit_bytes, turn)
     (later,) = turn.earlier[0][(NODES[0], TO_CROWDS)]
     assert (later.from_index, later.index, later.reset) == (sent.index, sent.index + 2, False)
@@ -95,12 +95,12 @@ def test_a_crowd_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
 
 def test_a_viewer_whose_arguments_are_refused_gets_what_its_crowd_has_missed() -> None:
     """It left the crowd and was not served. If it was the only one at its node, it lacked that until the next change."""
-    parts = Crowded(4, CrowdLimits(4, 1, 1))
+    parts = Crowded(4, WatchGroupLimits(4, 1, 1))
     stream = parts.streams[3]
     parts.fanout.close_stream(parts.streams[1])
     (sent,) = parts.change()[(NODES[1], TO_CROWDS)]
     assert (NODES[1], TO_CROWDS) not in parts.change()
-    turn = Turn()
+    turn = ReadyBuilder()
     with pytest.raises(InvalidArguments):
         parts.fanout.arguments(stream, 1, b'{"no":1}', 1, turn)
     parts.fanout.grant((NODES[1], TO_CROWDS), sent.watch, sent.credit_bytes, turn)
@@ -109,7 +109,7 @@ def test_a_viewer_whose_arguments_are_refused_gets_what_its_crowd_has_missed() -
 
 
 def test_events_reach_everybody_who_takes_more_also_if_their_node_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
-    parts = Crowded(limits=CrowdLimits(4, 1, 1))
+    parts = Crowded(limits=WatchGroupLimits(4, 1, 1))
     parts.change()
     assert parts.change() == {}
     changed = Fanout.changed

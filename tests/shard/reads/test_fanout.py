@@ -12,19 +12,19 @@ from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.errors import DocumentDeleted, PermissionDenied, PositionRewound
 from cluster.ids import NodeId, Principal
 from cluster.session.operations import Delta, Reply
-from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import fanout
 from cluster.shard.reads.fanout import Fanout
-from tests.pump.tally import TallyInstance
-from tests.pump.world import failure_of
+from tests.core.tally import TallyInstance
+from tests.core.world import failure_of
 from tests.shard.parts import STREAM, Parts, with_tally
 
 ALICE, EVE = Principal("alice", "acme"), Principal("eve", "outside")
 
 
 def opened(parts: Parts, watch: int, seen: tuple[int, int] | None = None, credit: int = 1 << 20, key: str = "a") -> list[Delta]:
-    turn = Turn()
+    turn = ReadyBuilder()
     parts.fanout.open(parts.live(key), STREAM, watch, ALICE, seen, credit, turn)
     return turn.deltas.get(STREAM, [])
 
@@ -78,7 +78,7 @@ def test_a_viewer_without_credit_is_skipped_and_catches_up_in_one_patch() -> Non
     parts.apply(parts.add("a", 5))
     parts.apply(parts.add("a", 6))
     assert parts.deltas == []
-    turn = Turn()
+    turn = ReadyBuilder()
     parts.fanout.grant(STREAM, 1, 1_000, turn)
     (delta,) = turn.deltas[STREAM]
     assert (delta.from_index, delta.index) == (1, 3)
@@ -91,7 +91,7 @@ def test_a_viewer_that_is_too_far_behind_gets_a_reset() -> None:
     opened(parts, 1, credit=1)
     for amount in range(9):
         parts.apply(parts.add("a", amount))
-    turn = Turn()
+    turn = ReadyBuilder()
     parts.fanout.grant(STREAM, 1, 1_000, turn)
     (delta,) = turn.deltas[STREAM]
     assert (delta.reset, delta.index) == (True, 10)
@@ -114,7 +114,7 @@ def test_a_deletion_ends_the_watch_and_a_refused_one_is_not_opened() -> None:
     parts = watched()
     opened(parts, 1)
     with pytest.raises(PermissionDenied):
-        parts.fanout.open(parts.live("a"), STREAM, 2, EVE, None, 0, Turn())
+        parts.fanout.open(parts.live("a"), STREAM, 2, EVE, None, 0, ReadyBuilder())
     parts.apply(parts.command(CommandKind.DELETE, "a"))
     (ended,) = parts.deltas
     assert failure_of(ended).reason == "DOCUMENT_DELETED"
@@ -128,7 +128,7 @@ def test_viewers_of_a_document_that_is_created_again_get_new_classes(monkeypatch
     parts = watched()
     bob = Principal("bob", "acme")
     opened(parts, 1)
-    parts.fanout.open(parts.live("a"), STREAM, 2, bob, None, 0, Turn())
+    parts.fanout.open(parts.live("a"), STREAM, 2, bob, None, 0, ReadyBuilder())
 
     def own(self: TallyInstance, who: Principal) -> Hashable:
         return who
@@ -184,7 +184,7 @@ def classified(monkeypatch: pytest.MonkeyPatch) -> list[Principal]:
 def open_many(parts: Parts, count: int, key: str = "a") -> None:
     """One viewer on each of `count` streams."""
     for number in range(count):
-        turn = Turn()
+        turn = ReadyBuilder()
         parts.fanout.open(parts.live(key), (NodeId("n1"), number), 1, Principal(f"w{number}", "acme"), None, 0, turn)
 
 
@@ -252,12 +252,12 @@ def test_serving_pauses_when_the_slice_is_over_after_streams_that_are_answered(
     monkeypatch.setattr(fanout, "VIEWERS_AT_ONCE", 4)
     classified(monkeypatch)
     open_many(parts, 20)
-    parts.fanout.flush(Turn())
+    parts.fanout.flush(ReadyBuilder())
     writer = (NodeId("n1"), 17)
     live = parts.live("a")
     live.index += 1
     live.push_change(Outcome(Code.OK, b"", b"", 5, 16, 1), 1 << 20)
-    turn = Turn()
+    turn = ReadyBuilder()
     turn.reply(writer, Reply(1, live.epoch, live.index))
     parts.fanout.changed(live)
     served: list[StreamKey] = []
@@ -266,7 +266,7 @@ def test_serving_pauses_when_the_slice_is_over_after_streams_that_are_answered(
         served += [stream for stream, deltas in turn.deltas.items() for delta in deltas if delta.index == live.index]
         assert len(served) <= 5 or not turn.replies
         assert writer in served, "its delta leaves with the answer"
-        turn = Turn()
+        turn = ReadyBuilder()
     assert sorted(served) == [(NodeId("n1"), number) for number in range(20)]
 
 
@@ -284,7 +284,7 @@ def test_new_code_sends_only_what_it_shows_more_to_each_viewer(monkeypatch: pyte
     monkeypatch.setattr(TallyInstance, "visibility_class", hides)
     monkeypatch.setattr(TallyInstance, "view", view)
     opened(parts, 1)
-    parts.fanout.open(parts.live("a"), STREAM, 2, bob, None, 1 << 20, Turn())
+    parts.fanout.open(parts.live("a"), STREAM, 2, bob, None, 1 << 20, ReadyBuilder())
     parts.upgrade("a", b"tally 2")
     alice_gets, bob_gets = parts.deltas
     assert (alice_gets.reset, alice_gets.body) == (False, b"[]")

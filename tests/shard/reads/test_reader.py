@@ -8,14 +8,14 @@ import pytest
 from cluster.errors import StorageDamaged, StorageError
 from cluster.ids import DocumentId
 from cluster.session.operations import Consistency, Kind, Operation
-from cluster.shard.messages.turn import Turn
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import reader as reading
 from cluster.shard.reads.reader import Unanswered, WaitingReads
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.refusals import failure_for_clients
-from tests.pump.tally import TallyInstance
-from tests.pump.world import failure_of
+from tests.core.tally import TallyInstance
+from tests.core.world import failure_of
 from tests.shard.parts import STREAM, Parts, with_tally
 
 
@@ -39,7 +39,7 @@ def test_a_view_that_takes_long_is_made_in_several_turns(monkeypatch: pytest.Mon
     answers = iter([False, False, True])
     monkeypatch.setattr(TallyInstance, "prepare", lambda instance, who: next(answers))
     waiting = WaitingReads(WaitingWatches())
-    turn, read = Turn(), parts.operation(Kind.READ, "a")
+    turn, read = ReadyBuilder(), parts.operation(Kind.READ, "a")
     waiting.add(STREAM, read)
     turns = 0
     while not turn.replies:

@@ -19,10 +19,10 @@ from cluster.documents.runtime import Code, Invocation
 from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, NodeId, Principal, ShardId
 from cluster.session.operations import Delta
-from cluster.shard.messages.turn import StreamKey, Turn
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.viewers import CrowdLimits
+from cluster.shard.reads.viewers import WatchGroupLimits
 
 pytestmark = pytest.mark.slow
 
@@ -97,7 +97,7 @@ class Club(Document):
 """
 PEOPLE = ("ann@x", "bob@x", "cat@x", "dan@x")
 MARK = "\N{WHITE MEDIUM STAR}"
-SMALL = CrowdLimits(viewers_min=2, joining_bytes=1_000, credit_bytes=1 << 30)
+SMALL = WatchGroupLimits(viewers_min=2, joining_bytes=1_000, credit_bytes=1 << 30)
 who = st.sampled_from(PEOPLE)
 commands = st.one_of(
     st.tuples(st.just("give"), st.fixed_dictionaries({"to": who})),
@@ -147,7 +147,7 @@ class Watched:
 
     def watch(self, number: int, slow: bool) -> None:
         """Open a watch, perhaps again. slow: after its first view it gets nothing until it grants more."""
-        stream, turn = (NodeId(f"n{number % 2}"), number + 1), Turn()
+        stream, turn = (NodeId(f"n{number % 2}"), number + 1), ReadyBuilder()
         self.views.pop(stream, None)
         self.crowds.pop(stream, None)
         self.fanout.open(self.live, stream, 1, self.viewer(stream), None, 1 if slow else 1 << 30, turn, takes_crowds=True)
@@ -157,17 +157,17 @@ class Watched:
         return Principal.parse(PEOPLE[(stream[1] - 1) % len(PEOPLE)])
 
     def serve(self) -> None:
-        turn = Turn()
+        turn = ReadyBuilder()
         self.fanout.flush(turn)
         self.take(turn)
 
     def catch_up(self) -> None:
-        turn = Turn()
+        turn = ReadyBuilder()
         for stream in self.views:
             self.fanout.grant(stream, 1, 1 << 20, turn)
         self.take(turn)
 
-    def take(self, turn: Turn) -> None:
+    def take(self, turn: ReadyBuilder) -> None:
         """Give everybody what is sent, as the nodes of the viewers do."""
         for part in (*turn.earlier, turn.deltas):
             for stream, deltas in part.items():

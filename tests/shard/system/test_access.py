@@ -23,12 +23,12 @@ from cluster.access import (
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.errors import InvalidName, InvalidPayload
 from cluster.ids import DocumentId, NodeId, Principal
-from cluster.shard.model.directory import Decisions
+from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.system.access import TOKEN_S_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram
 from cluster.shardmap.map import bootstrap
 from cluster.shardmap.nodes import Standing
-from tests.pump.tally import BUNDLE, TallyLoader
+from tests.core.tally import BUNDLE, TallyLoader
 
 SYSTEM = DocumentId("system", "cluster")
 KEY = "ab" * 32
@@ -49,7 +49,7 @@ class Cluster:
 
     @property
     def access(self) -> Access:
-        return self.instance.decisions.access
+        return self.instance.metadata.access
 
     def run(self, channel: str, who: Principal = OPERATOR, **fields: object) -> Outcome:
         payload = self.program.check(channel, msgspec.json.encode(fields))
@@ -67,21 +67,21 @@ class Cluster:
 
 
 def test_decisions_without_access_are_the_bytes_of_release_0_1() -> None:
-    plain = Cluster(secure=False).instance.decisions
+    plain = Cluster(secure=False).instance.metadata
     assert plain.access == NO_ACCESS
     assert len(msgspec.msgpack.decode(plain.encode())) == 8
-    secure = Cluster().instance.decisions
-    for decisions in (plain, secure):
-        assert msgspec.msgpack.decode(decisions.encode(), type=Decisions) == decisions
+    secure = Cluster().instance.metadata
+    for metadata in (plain, secure):
+        assert msgspec.msgpack.decode(metadata.encode(), type=ClusterMetadata) == metadata
 
 
 def test_the_first_key_under_a_name_is_kept() -> None:
     cluster = Cluster()
     assert cluster.refusal(cluster.join("n1", key="cd" * 32)) == "IdentityFenced"
     assert cluster.access.nodes == (NodeAccess(NodeId("n1"), bytes.fromhex(KEY)),)
-    version = cluster.instance.decisions.version
+    version = cluster.instance.metadata.version
     assert cluster.join("n1").code is Code.OK
-    assert cluster.instance.decisions.version == version, "the same again changes nothing"
+    assert cluster.instance.metadata.version == version, "the same again changes nothing"
     assert cluster.join("n1", client_address="moot.example:443").code is Code.OK
     assert cluster.access.nodes[0].client_address == "moot.example:443"
 
@@ -92,7 +92,7 @@ def test_an_invitation_lets_one_node_join() -> None:
     assert cluster.join("n2", invitation=SECRET).code is Code.OK
     assert cluster.join("n2", invitation=SECRET).code is Code.OK, "its first answer may have been lost"
     assert cluster.refusal(cluster.join("n3", invitation=SECRET)) == "InvitationInvalid"
-    assert [each.node for each in cluster.instance.decisions.nodes] == ["n1", "n2"]
+    assert [each.node for each in cluster.instance.metadata.nodes] == ["n1", "n2"]
 
 
 @pytest.mark.parametrize(("secret", "at_ms"), [(SECRET, 5_000), (sha256(b"another").hexdigest(), 1_000)])
@@ -100,9 +100,9 @@ def test_a_late_or_unknown_invitation_registers_nobody(secret: str, at_ms: int) 
     cluster = Cluster()
     cluster.run("access", LOCAL, do="invite", secret=SECRET, expires_ms=5_000)
     cluster.now_ms = at_ms
-    before = cluster.instance.decisions
+    before = cluster.instance.metadata
     assert cluster.refusal(cluster.join("n2", invitation=secret)) == "InvitationInvalid"
-    assert cluster.instance.decisions is before
+    assert cluster.instance.metadata is before
 
 
 def test_roles_are_checked_where_the_document_decides() -> None:
@@ -142,9 +142,9 @@ def test_keys_that_an_operator_has_given_are_not_replaced_by_fetched_ones() -> N
         cluster.run("access", LOCAL, do="add_issuer", audience="chat", keys=[["old", "RS256", ""]], fetched=fetched, **about)
         cluster.run("access", do="replace_keys", keys=[["new", "RS256", ""]], **about)
         assert keys() == after
-    version = cluster.instance.decisions.version
+    version = cluster.instance.metadata.version
     cluster.run("access", do="replace_keys", name="acme", url="https://other.example", keys=[["new", "RS256", ""]])
-    assert (keys(), cluster.instance.decisions.version) == (["old"], version)
+    assert (keys(), cluster.instance.metadata.version) == (["old"], version)
 
 
 def test_pages_log_in_as_the_client_that_was_named_last() -> None:
@@ -155,17 +155,17 @@ def test_pages_log_in_as_the_client_that_was_named_last() -> None:
         return cluster.run("access", LOCAL, do="add_issuer", name="acme", **issuer, **login)
 
     assert add().code is Code.OK
-    assert (cluster.instance.decisions.logins, cluster.instance.decisions.protocol) == ((), 0)
+    assert (cluster.instance.metadata.logins, cluster.instance.metadata.protocol) == ((), 0)
     for _ in range(2):
         assert add(client_id="web", reach=["https://*.login.example"]).code is Code.OK
-        assert cluster.instance.decisions.logins == (Login("acme", "web", ("https://*.login.example",)),)
-        assert cluster.instance.decisions.protocol == 3, "older releases do not know it"
+        assert cluster.instance.metadata.logins == (Login("acme", "web", ("https://*.login.example",)),)
+        assert cluster.instance.metadata.protocol == 3, "older releases do not know it"
     assert len(cluster.access.changes) == 2, "the same again changes nothing"
     for wrong in ("https://login.example/path", "https://a.example; script-src *", "login.example"):
         with pytest.raises(InvalidPayload, match="is no origin"):
             add(reach=[wrong])
     assert cluster.run("access", LOCAL, do="remove_authority", name="acme").code is Code.OK
-    assert cluster.instance.decisions.logins == ()
+    assert cluster.instance.metadata.logins == ()
 
 
 def test_an_authority_is_anonymous_from_the_start_or_never() -> None:
@@ -275,11 +275,11 @@ STOLEN = {"do": "replace_secrets", "number": 1, "fingerprint": "0" * 16, "made_b
 def test_a_stolen_node_is_shut_out_by_the_decision_that_replaces_the_secrets() -> None:
     cluster = Cluster()
     assert cluster.join("n2").code is Code.OK
-    before = cluster.instance.decisions
+    before = cluster.instance.metadata
     assert cluster.refusal(cluster.run("access", LOCAL, **STOLEN | {"distrusted": "n7"})) == "UnknownNode"
-    assert cluster.instance.decisions is before
+    assert cluster.instance.metadata is before
     assert cluster.run("access", LOCAL, **STOLEN, reason="a laptop").code is Code.OK
-    after = cluster.instance.decisions
+    after = cluster.instance.metadata
     assert (after.access.distrusted, after.access.secrets.safe_from) == ({"n2"}, 1)
     assert (after.version, after.members_epoch) == (before.version + 1, before.members_epoch + 1)
     assert [each.standing for each in after.nodes] == [Standing.ACTIVE, Standing.DECOMMISSIONING]

@@ -32,28 +32,28 @@ def begun() -> tuple[SystemProgram, SystemInstance]:
 
 
 def standing(instance: SystemInstance, name: str) -> Standing:
-    return registry.get(instance.decisions.nodes, name).standing
+    return registry.get(instance.metadata.nodes, name).standing
 
 
 def test_first_nodes_are_registered_from_the_beginning() -> None:
     program, instance = begun()
-    assert [each.node for each in instance.decisions.nodes] == ["n1", "n2", "n3"]
-    assert instance.decisions.members_epoch == 1
-    assert program.load(SYSTEM, instance.dump()).decisions == instance.decisions
+    assert [each.node for each in instance.metadata.nodes] == ["n1", "n2", "n3"]
+    assert instance.metadata.members_epoch == 1
+    assert program.load(SYSTEM, instance.dump()).metadata == instance.metadata
 
 
 def test_a_cluster_can_begin_without_a_list() -> None:
     program, instance = fresh()
     assert run(program, instance, "", shard_map=code(MAP.encode())) is Code.OK
-    assert instance.decisions.nodes == ()
+    assert instance.metadata.nodes == ()
 
 
 def test_a_repeated_join_changes_neither_version_nor_epoch() -> None:
     program, instance = begun()
     run(program, instance, "node", **place("n4", "ab" * 16))
-    before = instance.decisions
+    before = instance.metadata
     assert run(program, instance, "node", **place("n4", "ab" * 16)) is Code.OK
-    assert instance.decisions is before
+    assert instance.metadata is before
     assert (before.version, before.members_epoch) == (2, 2)
 
 
@@ -67,7 +67,7 @@ def test_two_nodes_that_join_under_one_name_are_told_apart() -> None:
 
 def test_a_standing_is_a_compare_and_set_on_the_epoch_of_the_members() -> None:
     program, instance = begun()
-    epoch = instance.decisions.members_epoch
+    epoch = instance.metadata.members_epoch
     change: dict[str, Any] = {"do": "standing", "node": "n2", "standing": Standing.DRAINING}
     assert run(program, instance, "node", **change, expected=epoch) is Code.OK
     assert run(program, instance, "node", **{**change, "node": "n3"}, expected=epoch) is Code.REFUSED
@@ -90,10 +90,10 @@ def test_settings_of_placement_change_one_by_one() -> None:
     run(program, instance, "placement", frozen=True)
     run(program, instance, "placement", frozen_shards=[2, 1, 2])
     run(program, instance, "placement", maintenance="n2", maintenance_until_ms=99)
-    assert instance.decisions.placement == PlacementSettings(True, (1, 2), 3, "n2", 99)  # type: ignore[arg-type]
-    version = instance.decisions.version
+    assert instance.metadata.placement == PlacementSettings(True, (1, 2), 3, "n2", 99)  # type: ignore[arg-type]
+    version = instance.metadata.version
     assert run(program, instance, "placement", frozen=True) is Code.OK
-    assert instance.decisions.version == version
+    assert instance.metadata.version == version
 
 
 def test_only_one_node_at_a_time_is_under_maintenance() -> None:
@@ -112,7 +112,7 @@ def test_only_one_node_at_a_time_is_under_maintenance() -> None:
     assert taken("n2", 0)
     assert taken("n3", 4), "which is over at once"
     assert taken("n1", 99)
-    assert instance.decisions.placement.maintained(5) == "n1"
+    assert instance.metadata.placement.maintained(5) == "n1"
 
 
 @pytest.mark.parametrize(

@@ -14,14 +14,14 @@ from cluster.ids import DocumentId, NodeId, Principal
 from cluster.node.membership.join_server import required_version
 from cluster.shard.model import directory as directories
 from cluster.shard.model.deployments import Space
-from cluster.shard.model.directory import EVERYTHING_HELD, Decisions, Directory, HeldAlarms
+from cluster.shard.model.directory import EVERYTHING_HELD, ClusterMetadata, Directory, HeldAlarms
 from cluster.shard.model.files import Files
 from cluster.shard.system import program as system
 from cluster.shard.system.parts import PART_BYTES_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram, bundle_hash
 from cluster.shardmap.map import MapState, bootstrap
 from cluster.storage.memory import MemoryEngine
-from tests.pump.tally import BUNDLE, TallyLoader, TallyProgram
+from tests.core.tally import BUNDLE, TallyLoader, TallyProgram
 from tests.shard.parts import Parts
 
 SYSTEM = DocumentId("system", "cluster")
@@ -52,7 +52,7 @@ def test_decisions_are_a_function_of_the_commands() -> None:
         run(program, instance, "isolate", shard=1, index=2, offset=3, reason="loops")
         states.add(instance.dump())
         assert program.load(SYSTEM, instance.dump()).dump() == instance.dump()
-        assert instance.decisions.version == 4
+        assert instance.metadata.version == 4
     assert len(states) == 1
 
 
@@ -77,17 +77,17 @@ def test_large_code_is_decided_after_its_parts(monkeypatch: pytest.MonkeyPatch) 
         assert run(program, instance, "part", space="a", part=code(part)) is Code.OK
         stored.update(instance.new_bundles)  # type: ignore[arg-type]
         instance.new_bundles.clear()
-    assert (instance.decisions.version, instance.decisions.bundle_format) == (2, 2)
-    assert [each.hex() for each in instance.decisions.parts] == parts
+    assert (instance.metadata.version, instance.metadata.bundle_format) == (2, 2)
+    assert [each.hex() for each in instance.metadata.parts] == parts
     assert run(program, instance, "deploy_parts", space="a", parts=parts) is Code.OK
     ((code_hash, listed),) = instance.new_bundles
-    assert (instance.decisions.spaces[0].code_hash, listed) == (code_hash, tuple(map(bytes.fromhex, parts)))
-    assert program.load(SYSTEM, instance.dump()).decisions == instance.decisions
-    assert instance.decisions.parts == ()
+    assert (instance.metadata.spaces[0].code_hash, listed) == (code_hash, tuple(map(bytes.fromhex, parts)))
+    assert program.load(SYSTEM, instance.dump()).metadata == instance.metadata
+    assert instance.metadata.parts == ()
     assert run(program, instance, "deploy_parts", space="a", parts=parts) is Code.REFUSED, "not every replica may have them"
     for number in range(5):
         run(program, instance, "part", space="a", part=code(b"%d" % number))
-    assert len(instance.decisions.parts) == 3
+    assert len(instance.metadata.parts) == 3
 
 
 @pytest.mark.parametrize(
@@ -145,15 +145,15 @@ def test_the_map_follows_a_shard_and_takes_only_what_is_newer() -> None:
     assert run(program, instance, "place", shard=3, configured=9, replicas=[[9, "n3"]]) is Code.REFUSED, "nor such a shard"
     run(program, instance, "place", shard=1, configured=9, replicas=[[3, "n1"], [9, "n3"]])
     moved = instance.dump()
-    assert instance.decisions.shard_map is not None
-    shard = instance.decisions.shard_map.shards[1]
-    assert (instance.decisions.version, instance.decisions.shard_map.version, shard.epoch, shard.configured) == (2, 2, 2, 9)
+    assert instance.metadata.shard_map is not None
+    shard = instance.metadata.shard_map.shards[1]
+    assert (instance.metadata.version, instance.metadata.shard_map.version, shard.epoch, shard.configured) == (2, 2, 2, 9)
     assert [(place.replica, place.node) for place in shard.replicas] == [(3, "n1"), (9, "n3")]
     for late in (9, 4):
         assert run(program, instance, "place", shard=1, configured=late, replicas=[[3, "n1"], [4, "n2"]]) is Code.OK
         assert instance.dump() == moved
     run(program, instance, "place", shard=0, configured=7, replicas=[[1, "n1"], [10, "n2"]])
-    assert [place.replica for place in instance.decisions.shard_map.shards[0].replicas] == [1, 10], "the system shard's too"
+    assert [place.replica for place in instance.metadata.shard_map.shards[0].replicas] == [1, 10], "the system shard's too"
 
 
 def test_only_the_cluster_itself_decides() -> None:
@@ -168,13 +168,13 @@ def test_alarms_are_released_where_a_restore_holds_them() -> None:
     program, instance = fresh()
     assert run(program, instance, "release", per_second=5) is Code.REFUSED
     unused = len(msgspec.msgpack.decode(instance.dump()))
-    instance.decisions = Decisions(7, held_alarms=EVERYTHING_HELD)
-    assert instance.decisions.upgraded, "older releases would let them ring"
+    instance.metadata = ClusterMetadata(7, held_alarms=EVERYTHING_HELD)
+    assert instance.metadata.upgraded, "older releases would let them ring"
     assert len(msgspec.msgpack.decode(instance.dump())) == unused + 3
     for per_second in (5, 9):
         assert run(program, instance, "release", per_second=per_second) is Code.OK
-        assert instance.decisions.held_alarms == HeldAlarms(5, per_second)
-    assert program.load(SYSTEM, instance.dump()).decisions == instance.decisions
+        assert instance.metadata.held_alarms == HeldAlarms(5, per_second)
+    assert program.load(SYSTEM, instance.dump()).metadata == instance.metadata
 
 
 def test_isolated_commands_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -187,9 +187,9 @@ def test_isolated_commands_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_only_newer_decisions_replace_what_a_node_knows() -> None:
     parts = Parts()
-    older = Decisions(1, None, (Space("other", b"x" * 32, 1, "", 0),))
+    older = ClusterMetadata(1, None, (Space("other", b"x" * 32, 1, "", 0),))
     assert not parts.directory.absorb(older)
-    assert parts.directory.absorb(Decisions(2, None, older.spaces))
+    assert parts.directory.absorb(ClusterMetadata(2, None, older.spaces))
     assert parts.directory.code_for("other", "a") == b"x" * 32
     with pytest.raises(UnknownSpace):
         parts.directory.code_for("tally", "a")
@@ -243,9 +243,9 @@ def test_log_semantics_4_begins_when_protocol_4_is_required() -> None:
     program, instance = fresh()
     run(program, instance, "", shard_map=code(MAP.encode()))
     assert run(program, instance, "require", protocol=4) is Code.OK
-    assert (instance.decisions.semantics, required_version(instance.decisions)) == (4, 4)
-    assert [Decisions(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
-    assert Decisions(protocol=3).semantics == 3
+    assert (instance.metadata.semantics, required_version(instance.metadata)) == (4, 4)
+    assert [ClusterMetadata(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
+    assert ClusterMetadata(protocol=3).semantics == 3
     with pytest.raises(InvalidPayload):
         run(program, instance, "require", protocol=5)
 
@@ -254,16 +254,16 @@ def test_a_split_is_planned_and_then_reported_as_done() -> None:
     program, instance = fresh()
     run(program, instance, "", shard_map=code(MAP.encode()))
     assert run(program, instance, "split", shard=1, at=1000) is Code.OK
-    plan = instance.decisions.shard_map
+    plan = instance.metadata.shard_map
     assert plan is not None
     assert [(split.shard, split.at, split.child) for split in plan.splits] == [(1, 1000, 3)]
     assert run(program, instance, "split", shard=1, at=2000) is Code.REFUSED
     said: dict[str, Any] = {"shard": 1, "at": 1000, "child": 3, "configured": 8, "replicas": [[1, "n1"], [2, "n2"]]}
     assert run(program, instance, "divided", **said) is Code.OK
-    version = instance.decisions.version
+    version = instance.metadata.version
     assert run(program, instance, "divided", **said) is Code.OK
-    assert instance.decisions.version == version
-    after = instance.decisions.shard_map
+    assert instance.metadata.version == version
+    after = instance.metadata.shard_map
     assert after is not None
     assert [(shard.shard, shard.start) for shard in after.shards[1:3]] == [(1, 0), (3, 1000)]
     assert after.splits == ()

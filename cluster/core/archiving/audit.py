@@ -1,0 +1,270 @@
+"""Checks that the store still has what it has acknowledged.
+
+An unchanged id does not prove that: a bucket can be rolled back to a backup, and a slow deletion removes what the nodes have
+stored since it removed the id. Both lose whole folders or everything after some moment, so a few objects are evidence enough.
+
+A rollback may be followed by further objects. So a log object is forgotten only when it was found after its successor had
+arrived. Until then `Archived.logs` names it, which survives restarts and elections. If there are too many to name, the
+shard starts over once the store answers again.
+
+The newest objects do not show that older ones are gone, as after a lifecycle rule or the loss of a day's folder. So
+`Archived.days` names the first log object after the base, and the first of each later day.
+
+A leader audits a shard before it confirms it. After that, each round audits a bounded number of shards, in rotation.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from string import digits
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from cluster.archive.bases import BaseEnd, decode_end
+from cluster.archive.names import FILES, BaseName, parse_base_name
+from cluster.archive.objects import Download
+from cluster.core.archiving.downloads import Downloads
+from cluster.core.archiving.files import has_pieces
+from cluster.core.archiving.uploads import RETRY_MS
+from cluster.core.context import CoreContext
+from cluster.errors import ArchiveDamaged, StorageDamaged
+from cluster.ids import ShardId, Term
+from cluster.shard.archived import Archived
+from cluster.shard.replica import ShardReplica
+
+SHARDS_PER_ROUND: Final = 4
+AUDITS_AT_ONCE_MAX: Final = 4
+"""Clients that wait for a cold document share the threads that read the store."""
+FILES_PER_AUDIT: Final = 2
+LOGS_MAX: Final = 16
+"""Names in `Archived.logs`. There are more than three only while the store takes objects and answers no other request."""
+DAYS_MAX: Final = 16
+"""Names in `Archived.days`. There are more than two only if a shard that changes gets no base for days."""
+
+
+@dataclass(slots=True)
+class _Audit:
+    """archived: what is checked. waiting: requests without an answer. lost: an object is gone. failed: a request failed."""
+
+    replica: ShardReplica
+    term: Term
+    archived: Archived
+    waiting: int = 0
+    lost: bool = False
+    failed: bool = False
+
+    @property
+    def stands(self) -> bool:
+        """Whether this node still leads the shard, and has not started over with it."""
+        replica = self.replica
+        return replica.serves and replica.raft.term == self.term and _archived(replica).continues(self.archived)
+
+
+@dataclass(slots=True)
+class _Progress:
+    """term: of this node's leadership. passed: whether an audit has passed in it. audits, files_after: select the samples."""
+
+    term: Term
+    passed: bool = False
+    audits: int = 0
+    files_after: bytes = b""
+
+
+class Auditor:
+    """intact: called with a shard and what was found to be in the store. lost: called with a shard of which the store has lost
+    an object. trouble: why the last request failed; empty if it did not.
+    """
+
+    def __init__(
+        self,
+        context: CoreContext,
+        downloads: Downloads,
+        intact: Callable[[ShardReplica, Archived], None],
+        lost: Callable[[ShardReplica, float], None],
+    ) -> None:
+        self._context = context
+        self._downloads = downloads
+        self._intact = intact
+        self._lost = lost
+        self.trouble = ""
+        self._shards: dict[ShardId, _Progress] = {}
+        """The shards led here, in the order of their next audits."""
+        self._queue: dict[ShardId, _Audit] = {}
+        self._running = 0
+        self._retry_ms = -math.inf
+        self._logs: dict[str, None] = {}
+        """This process's newest log object, and the earlier ones that were not found since their successors arrived."""
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` has something to do."""
+        return self._retry_ms if self._queue and self._running < AUDITS_AT_ONCE_MAX else math.inf
+
+    def has_passed(self, replica: ShardReplica) -> bool:
+        """Whether a shard has passed an audit under its present leader."""
+        progress = self._shards.get(replica.id)
+        return progress is not None and progress.passed and progress.term == replica.raft.term
+
+    def look_at(self, replica: ShardReplica) -> None:
+        """A shard is led here."""
+        progress = self._shards.get(replica.id)
+        if progress is None or progress.term != replica.raft.term:
+            self._shards[replica.id] = _Progress(replica.raft.term)
+            self._plan(replica)
+
+    def log_stored(self, name: str) -> None:
+        """An object with log entries has arrived. Look for the previous one."""
+        previous = next(reversed(self._logs), None)
+        self._logs[name] = None
+        if previous is not None:
+            self._look_for(previous)
+
+    def with_log(self, archived: Archived, newest: str) -> Archived:
+        """What is to be audited of a shard after another object of this process has arrived."""
+        logs, writer = archived.logs, newest.rstrip(digits)
+        doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
+        dropped = archived.logs_dropped or len(doubtful) > LOGS_MAX - 2
+        days = first_of_days([*archived.days, newest])
+        return replace(archived, logs=(*logs[:1], *doubtful[: LOGS_MAX - 2], newest), logs_dropped=dropped, days=days)
+
+    def start_over(self) -> None:
+        """The store is another archive, which has none of this node's log objects."""
+        self._logs.clear()
+
+    def begin_round(self) -> None:
+        """Look for this process's last log objects, and audit the next shards."""
+        for name in self._logs:
+            self._look_for(name)
+        for shard in list(islice(self._shards, SHARDS_PER_ROUND)):
+            self._shards[shard] = self._shards.pop(shard)
+            if shard not in self._queue and (replica := self._served(shard)) is not None:
+                self._plan(replica)
+
+    def tick(self, now_ms: float) -> None:
+        """Begin the next audits."""
+        for _ in range(AUDITS_AT_ONCE_MAX):
+            if now_ms >= self.deadline_ms:
+                self._begin(self._queue.pop(next(iter(self._queue))), now_ms)
+
+    def _served(self, shard: ShardId) -> ShardReplica | None:
+        """The replica of a shard if it serves. Otherwise the shard is forgotten until it is looked at again."""
+        replica = self._context.replicas.get(shard)
+        if replica is not None and replica.serves:
+            return replica
+        self._shards.pop(shard, None)
+        return None
+
+    def _plan(self, replica: ShardReplica) -> None:
+        self._queue[replica.id] = _Audit(replica, replica.raft.term, _archived(replica))
+
+    def _look_for(self, name: str) -> None:
+        download = Download.presence(name)
+        # A request that is already on its way may be older than the successor.
+        is_final = name != next(reversed(self._logs)) and not self._downloads.wants(download)
+        self._downloads.add(download, partial(self._log_answered, name, is_final))
+
+    def _log_answered(self, name: str, is_final: bool, found: bool | Exception, now_ms: float) -> None:
+        if name not in self._logs or isinstance(found, Exception):
+            return
+        if found and is_final:
+            del self._logs[name]
+        elif not found:
+            self._logs.clear()
+            for replica in filter(None, map(self._served, list(self._shards))):
+                self._lost(replica, now_ms)
+
+    def _begin(self, audit: _Audit, now_ms: float) -> None:
+        self._running += 1
+        if audit.stands:
+            for name in audit.archived.audited_logs:
+                self._ask(audit, Download.presence(name), bool)
+            if audit.archived.base and (base := parse_base_name(audit.archived.base_folder)) is not None:
+                decode = partial(decode_end, cluster=self._context.directory.cluster_id.hex(), base=base)
+                self._ask(audit, Download(base.end, decode), partial(self._follow_end, audit, base))
+            if audit.archived.files_checked:
+                self._sample_files(audit)
+        if not audit.waiting:
+            self._end(audit, now_ms)
+
+    def _follow_end(self, audit: _Audit, base: BaseName, end: BaseEnd) -> bool:
+        """The end of the base is there. Look for its records and for one of its packs."""
+        records = set(map(base.records, range(end.objects)))
+        self._ask(audit, Download.listing(base.folder), records.issubset)
+        if end.packs and (progress := self._shards.get(base.shard)) is not None:
+            self._ask(audit, Download.presence(end.packs[-1 - progress.audits % len(end.packs)]), bool)
+        return True
+
+    def _sample_files(self, audit: _Audit) -> None:
+        """Look for the next large files of the shard that count as archived."""
+        progress = self._shards.get(audit.replica.id)
+        if progress is None:
+            return
+        with suppress(StorageDamaged):  # the next base finds that too, and another replica leads
+            named, progress.files_after = audit.replica.stored.named_files(progress.files_after, FILES_PER_AUDIT)
+            for hash in named:
+                file = self._context.directory.files.store.find(hash)
+                if file is not None and file.archived:
+                    self._ask(audit, Download.listing(f"{FILES}{hash}/"), partial(has_pieces, file))
+
+    def _ask(self, audit: _Audit, download: Download, is_intact: Callable[[Any], bool]) -> None:
+        def answered(content: object, now_ms: float) -> None:
+            if isinstance(content, ArchiveDamaged):
+                audit.lost = True
+            elif isinstance(content, Exception):
+                audit.failed, self.trouble = True, str(content)
+            elif not is_intact(content):
+                audit.lost = True
+            audit.waiting -= 1
+            if not audit.waiting:
+                self._end(audit, now_ms)
+
+        audit.waiting += 1
+        self._downloads.add(download, answered)
+
+    def _end(self, audit: _Audit, now_ms: float) -> None:
+        self._running -= 1
+        shard = audit.replica.id
+        replica = self._served(shard)
+        if not audit.failed or replica is None:
+            self.trouble = ""
+        if replica is None or shard not in self._shards:
+            return
+        if replica is not audit.replica or not audit.stands:
+            self._plan(replica)
+        elif audit.lost or (audit.archived.logs_dropped and not audit.failed):
+            self._lost(replica, now_ms)
+            self._doubt_all()
+        elif audit.failed:
+            self._retry_ms = now_ms + RETRY_MS
+            self._queue[shard] = _Audit(replica, audit.term, audit.archived)
+        else:
+            self._shards[shard].passed = True
+            self._shards[shard].audits += 1
+            self._intact(replica, audit.archived)
+
+    def _doubt_all(self) -> None:
+        """A store rarely loses the objects of only one shard."""
+        for shard, progress in list(self._shards.items()):
+            progress.passed = False
+            if shard not in self._queue and (replica := self._served(shard)) is not None:
+                self._plan(replica)
+
+
+def first_of_days(logs: Iterable[str]) -> tuple[str, ...]:
+    """The first of these log objects in each day's folder: of the first day, and of the last ones."""
+    firsts: dict[str, str] = {}
+    for name in logs:
+        firsts.setdefault(name.rpartition("/")[0], name)
+    names = list(firsts.values())
+    return (*names[:1], *names[1:][1 - DAYS_MAX :])
+
+
+def _archived(replica: ShardReplica) -> Archived:
+    assert replica.archive is not None, "archiving is on"
+    return replica.archive.archived

@@ -1,0 +1,117 @@
+"""Finds out which archive the store is (`cluster.archive.identity`), at the start and then at intervals.
+
+    introduce the node ──> read the id ──> known ──> read it again ──> the same: known
+                            ^       │                      │
+                            └create─┘ none                 └──> none, or another: from the beginning
+
+The introduction says whose the node's objects are. Clusters that begin with the same settings have the same cluster id, so
+nothing else would keep their pasts apart. If several nodes create an id, the store takes one, and all read that.
+
+The id counts as known only when the archive is found to hold this cluster's history (`cluster.core.archiving.ownership`).
+
+Invariant: while the id is unknown, the node stores nothing else.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from cluster.archive.identity import ID_BYTES, decode_identity, encode_identity, located
+from cluster.archive.names import IDENTITY
+from cluster.archive.objects import Download, ObjectGone, Upload
+from cluster.core.archiving.downloads import Downloads
+from cluster.core.archiving.uploads import RETRY_MS, Uploads
+from cluster.errors import ArchiveDamaged
+
+PATIENCE_MS: Final = 180_000.0
+"""The client of a store answers or fails sooner. Only a folder on a disk that hangs does neither."""
+
+
+class ArchiveIdentity:
+    """id: of the archive at `address`; empty while it is unknown. trouble: why the last read failed; empty if it did not.
+
+    admits: see `Ownership.admits`. confirmed: called after each read that found the id, with whether it was unknown until then.
+    """
+
+    def __init__(
+        self,
+        cluster: str,
+        address: str,
+        introduction: Upload,
+        uploads: Uploads,
+        downloads: Downloads,
+        entropy: Callable[[int], bytes],
+        every_ms: float,
+        admits: Callable[[bytes, float], bool],
+        confirmed: Callable[[bool, float], None],
+    ) -> None:
+        self.id = b""
+        self.trouble = ""
+        self.deadline_ms = math.inf
+        """When the id is read next, or the present read is given up."""
+        self._cluster = cluster
+        self._address = address
+        self._introduction = introduction
+        self._uploads = uploads
+        self._downloads = downloads
+        self._entropy = entropy
+        self._every_ms = every_ms
+        self._admits = admits
+        self._confirmed = confirmed
+        self._reading = False
+        self._begin()
+
+    def locate(self, stored: bytes) -> bytes:
+        """The id by which this node knows an archive that has this id in the store."""
+        return located(stored, self._address)
+
+    def doubt(self, now_ms: float) -> None:
+        """Another node has found another id. Read it now."""
+        if self.id:
+            self.read_by(now_ms)
+
+    def read_by(self, at_ms: float) -> None:
+        """Bring the next periodic read forward to this time."""
+        if not self._reading and self.deadline_ms < math.inf:
+            self.deadline_ms = min(self.deadline_ms, at_ms)
+
+    def tick(self, now_ms: float) -> None:
+        """Read the id if that is due."""
+        if now_ms < self.deadline_ms:
+            return
+        if self._reading:
+            self._downloads.drop(IDENTITY)
+            self.trouble = f"no answer for {PATIENCE_MS / 1000:.0f} s"
+        self._read(now_ms)
+
+    def _begin(self) -> None:
+        self.id, self.deadline_ms = b"", math.inf
+        self._uploads.pause()
+        self._uploads.add(self._introduction, self._read)
+
+    def _read(self, now_ms: float) -> None:
+        self._reading, self.deadline_ms = True, now_ms + PATIENCE_MS
+        self._downloads.add(Download(IDENTITY, self._decode), self._answered)
+
+    def _decode(self, body: bytes) -> bytes:
+        return self.locate(decode_identity(self._cluster, body))
+
+    def _answered(self, found: bytes | Exception, now_ms: float) -> None:
+        self._reading, self.trouble = False, ""
+        if isinstance(found, Exception) and not isinstance(found, ObjectGone):
+            remedy = "; delete it there, and the archive is filled again" if isinstance(found, ArchiveDamaged) else ""
+            self.trouble, self.deadline_ms = f"{found}{remedy}", now_ms + RETRY_MS
+        elif self.id and found != self.id:
+            self._begin()
+        elif isinstance(found, ObjectGone):
+            self.deadline_ms = math.inf
+            self._uploads.add(Upload(IDENTITY, partial(encode_identity, self._cluster, self._entropy(ID_BYTES))), self._read)
+        elif not self.id and not self._admits(found, now_ms):
+            self.deadline_ms = now_ms + self._every_ms
+        else:
+            is_new, self.id, self.deadline_ms = not self.id, found, now_ms + self._every_ms
+            self._uploads.resume()
+            self._confirmed(is_new, now_ms)

@@ -1,0 +1,46 @@
+"""The shards and lines that a cluster's decisions explain. An archive with others holds another history, or the decisions are
+out of date.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from cluster.archive.names import DAY_MS, day_of
+from cluster.archive.retention import Fork
+from cluster.ids import LogIndex, ShardId
+from cluster.shard.model.directory import ClusterMetadata
+from cluster.shardmap.map import MapState
+
+
+class KnownHistory(NamedTuple):
+    """highest_shard: the highest id that the cluster has given out. recovered_ms: the time of its last recovery; 0 if there was
+    none. ids_lost_until: the last day of a recovery that may have forgotten higher ids, as those before release 0.4 did.
+    forks: the last recovery of each recovered shard.
+    """
+
+    highest_shard: int
+    recovered_ms: int = 0
+    ids_lost_until: str = ""
+    forks: tuple[Fork, ...] = ()
+
+    @classmethod
+    def of(cls, shard_map: MapState, metadata: ClusterMetadata) -> KnownHistory:
+        """What a node knows that has this map and these decisions."""
+        ids = [each.shard for each in shard_map.shards] + [each.child for each in shard_map.splits]
+        recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
+        ids_lost_until = day_of(recovered_ms) if recovered_ms and not metadata.next_shard else ""
+        forks = {
+            row.shard: Fork(row.shard, LogIndex(row.last_index + 1), each.at_ms)
+            for each in metadata.recoveries
+            for row in each.shards
+        }
+        return cls(max(*ids, metadata.next_shard - 1), recovered_ms, ids_lost_until, tuple(forks.values()))
+
+    def has_shard(self, shard: ShardId, day: str) -> bool:
+        """Whether a shard that was archived on this day is in the map, is being split off, or was abandoned by a recovery."""
+        return shard <= self.highest_shard or day <= self.ids_lost_until
+
+    def has_line(self, line: int) -> bool:
+        """Whether a recorded recovery may have begun a line. Its number is a time, by the clock of the operator's machine."""
+        return not line or (self.recovered_ms > 0 and line * 1000 <= self.recovered_ms + DAY_MS)

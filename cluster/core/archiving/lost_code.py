@@ -1,0 +1,46 @@
+"""Fetches code from the archive that no peer has sent. After a quorum recovery only the lost nodes may have had it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from cluster.archive.bases import decode_code
+from cluster.archive.names import code_name
+from cluster.archive.objects import Download
+from cluster.core.archiving.downloads import Downloads
+from cluster.core.context import CoreContext
+from cluster.storage.bundles import bundle_hash
+
+PATIENCE_MS: Final = 2_000.0
+"""How long peers have to send missing code, and the time between two attempts."""
+
+
+class LostCode:
+    """A part of the pump. store: takes the hash and the bytes of a bundle."""
+
+    busy = False
+
+    def __init__(self, context: CoreContext, downloads: Downloads, store: Callable[[bytes, bytes], None]) -> None:
+        self._directory = context.directory
+        self._downloads = downloads
+        self._store = store
+        self.deadline_ms = math.inf
+
+    def tick(self, now_ms: float) -> None:
+        """See Part."""
+        missing = self._directory.missing
+        if now_ms >= self.deadline_ms:
+            self.deadline_ms = math.inf
+            for code_hash in sorted(missing):
+                decode = partial(decode_code, cluster=self._directory.cluster_id.hex(), code_hash=code_hash)
+                self._downloads.drop(code_name(code_hash))
+                self._downloads.add(Download(code_name(code_hash), decode), partial(self._arrived, code_hash))
+        if missing:
+            self.deadline_ms = min(self.deadline_ms, now_ms + PATIENCE_MS)
+
+    def _arrived(self, code_hash: bytes, content: object, now_ms: float) -> None:
+        if isinstance(content, bytes) and bundle_hash(content) == code_hash:
+            self._store(code_hash, content)

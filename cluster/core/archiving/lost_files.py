@@ -1,0 +1,180 @@
+"""Brings large files from the archive that no node has: after a restore that is all of them.
+
+What somebody reads comes first, and the rest one after the other. Documents are served meanwhile. The files of a restored
+cluster are in the archive of the lost one (`ClusterMetadata.origins`), below the same address.
+
+Invariant: a file counts as being here only if the whole has its hash.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from cluster.archive.files import Piece, decode_piece, piece_prefix
+from cluster.archive.objects import Download
+from cluster.core.archiving.downloads import Downloads
+from cluster.core.context import CoreContext
+from cluster.core.snapshot.rate_limit import TokenBucket
+from cluster.errors import ArchiveDamaged
+from cluster.storage.files import PART_BYTES, StoredFile, part_bytes, part_count
+
+PATIENCE_MS: Final = 180_000.0
+"""For one object. The client of a store answers or fails sooner, unless a disk hangs."""
+RETRY_MS: Final = 10_000.0
+"""After the store did not answer."""
+RECHECK_MS: Final = 600_000.0
+"""After the archive did not have a file. An operator may copy it there."""
+
+
+class _Fetch:
+    """A file on its way to this node. places: the clusters whose archives may have it, None for this one; the first one is
+    asked. piece: the next object. number: the next part. parts: those that have come and are still to be stored. until_ms: when
+    the store must have answered; infinite while it was not asked.
+    """
+
+    __slots__ = ("hash", "number", "parts", "piece", "places", "receipt", "sha", "size", "until_ms")
+
+    def __init__(self, hash: str, size: int, receipt: bytes, places: list[str | None]) -> None:
+        self.hash = hash
+        self.size = size
+        self.receipt = receipt
+        self.places = places
+        self.piece = self.number = 0
+        self.parts: deque[bytes] = deque()
+        self.sha = hashlib.sha256()
+        self.until_ms = math.inf
+
+
+class LostFiles:
+    """bytes_per_second: how fast files come that nobody waits for."""
+
+    def __init__(self, context: CoreContext, downloads: Downloads, bytes_per_second: int) -> None:
+        self._directory = context.directory
+        self._files = context.directory.files
+        self._turn = context.turn
+        self._downloads = downloads
+        self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
+        self._fetch: _Fetch | None = None
+        self._due_ms = 0.0
+        """When the next file may come that nobody waits for."""
+        self._again_ms = 0.0
+        """When the store is asked again, after it did not answer."""
+        self._recheck_ms = math.inf
+        """When the files that the archive did not have may be asked for again."""
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` has something to do."""
+        return min(self._fetch_ms, self._recheck_ms)
+
+    @property
+    def _fetch_ms(self) -> float:
+        if self._fetch is not None:
+            return -math.inf if self._fetch.parts else self._fetch.until_ms
+        if not self._files.away or self._files.no_room:
+            return math.inf
+        return self._again_ms if self._files.read else max(self._due_ms, self._again_ms)
+
+    def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
+        """Store what has come, and ask for the next file, for one slice of time."""
+        if now_ms >= self._recheck_ms:
+            self._recheck_ms = math.inf
+            self._files.not_archived.clear()
+        if now_ms < self._fetch_ms:
+            return
+        fetch = self._fetch
+        if fetch is None:
+            self._begin(now_ms)
+        elif fetch.hash not in self._files.away:  # it came from a node, or nothing names it any more
+            self._end(fetch)
+        elif fetch.parts:
+            self._store(fetch, now_ms, expired)
+        else:
+            self._downloads.drop(piece_prefix(fetch.hash, fetch.piece), fetch.places[0])
+            self._end(fetch)
+            self._again_ms = now_ms + RETRY_MS
+
+    def _begin(self, now_ms: float) -> None:
+        hash = next(iter(self._files.read or self._files.away))
+        places = [None, *reversed(self._directory.metadata.origins)]
+        self._fetch = fetch = _Fetch(hash, self._files.away[hash], self._files.new_receipt(), places)
+        self._files.store.begin(self._turn.batch, fetch.receipt)
+        self._ask(fetch, now_ms)
+
+    def _ask(self, fetch: _Fetch, now_ms: float) -> None:
+        """Ask for the next piece."""
+        name, cluster = piece_prefix(fetch.hash, fetch.piece), fetch.places[0]
+        owner = self._directory.cluster_id.hex() if cluster is None else cluster
+        hash, piece = fetch.hash, fetch.piece
+        fetch.until_ms = now_ms + PATIENCE_MS
+        download = Download(name, lambda body: decode_piece(name, body, owner, hash, piece), cluster)
+        self._downloads.add(download, partial(self._arrived, fetch))
+
+    def _arrived(self, fetch: _Fetch, content: Piece | Exception, now_ms: float) -> None:
+        """The store has answered."""
+        if fetch is not self._fetch:
+            return
+        if isinstance(content, Piece) and _continues(fetch, content):
+            fetch.parts.extend(content.parts)
+            fetch.piece += 1
+        elif isinstance(content, Piece | ArchiveDamaged):
+            self._ask_elsewhere(fetch, now_ms)
+        else:
+            self._end(fetch)
+            self._again_ms = now_ms + RETRY_MS
+
+    def _ask_elsewhere(self, fetch: _Fetch, now_ms: float) -> None:
+        del fetch.places[0]
+        if fetch.places:
+            self._ask(fetch, now_ms)
+        else:
+            self._end(fetch)
+            if fetch.hash in self._files.away:
+                self._missed(fetch, now_ms)
+
+    def _store(self, fetch: _Fetch, now_ms: float, expired: Callable[[], bool]) -> None:
+        """Store parts that have come."""
+        while fetch.parts:
+            part = fetch.parts.popleft()
+            fetch.sha.update(part)
+            self._bucket.charge(len(part), now_ms)
+            self._files.store.put_part(self._turn.batch, fetch.receipt, fetch.number, part)
+            fetch.number += 1
+            if expired():
+                break
+        if fetch.parts:
+            return
+        if fetch.number < part_count(fetch.size):
+            self._ask(fetch, now_ms)
+        elif fetch.sha.hexdigest() == fetch.hash:
+            self._fetch, self._due_ms = None, self._bucket.ready_at_ms(now_ms)
+            file = StoredFile(fetch.receipt, fetch.size, archived=fetch.places[0] is None)
+            self._files.complete(fetch.hash, file, self._turn.batch)
+        else:
+            self._end(fetch)
+            self._missed(fetch, now_ms)
+
+    def _missed(self, fetch: _Fetch, now_ms: float) -> None:
+        """No archive has an intact copy of a file."""
+        self._files.found_unarchived(fetch.hash)
+        self._recheck_ms = min(self._recheck_ms, now_ms + RECHECK_MS)
+
+    def _end(self, fetch: _Fetch) -> None:
+        """Give up what has come of a file."""
+        self._fetch = None
+        self._files.store.give_up(self._turn.batch, fetch.receipt)
+
+
+def _continues(fetch: _Fetch, piece: Piece) -> bool:
+    """Whether a piece has the next parts of the file that is meant."""
+    numbers = range(fetch.number, min(fetch.number + len(piece.parts), part_count(fetch.size)))
+    return (
+        piece.size == fetch.size
+        and bool(piece.parts)
+        and [*map(len, piece.parts)] == [part_bytes(fetch.size, n) for n in numbers]
+    )

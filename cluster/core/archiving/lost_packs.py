@@ -1,0 +1,87 @@
+"""Checks that the archive has the packs that a base needs, and that they can be read.
+
+A shelved document exists only in its pack. If the archive is replaced or emptied, no node can store that pack again: the
+operator has to copy it. Until then the base does not count.
+
+Invariant: each pack of the base in `Archived.base_folder` has been read in this archive. So the next base reads only new ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Set
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from cluster.archive.bases import decode_end
+from cluster.archive.names import PACKS, BaseName
+from cluster.archive.objects import Download, Store
+from cluster.archive.packs import decode_pack
+from cluster.core.archiving.downloads import Downloads
+from cluster.errors import ArchiveDamaged
+from cluster.ids import ShardId
+
+
+class PackCheck(NamedTuple):
+    """How far the packs of a base are checked. lost: one that is missing or damaged; empty if none was found. unread: those
+    that the store lists, and that are still to be read.
+    """
+
+    lost: str
+    unread: tuple[str, ...] = ()
+
+
+Checked = Callable[[PackCheck | Exception, float], None]
+"""Called with the result of a step, or with the store's error, and the present time."""
+
+
+class LostPacks:
+    """missing: by shard, one of the packs that it needs, and that the archive lacks or has damaged."""
+
+    def __init__(self, cluster: str, downloads: Downloads) -> None:
+        self.missing: dict[ShardId, str] = {}
+        self._cluster = cluster
+        self._downloads = downloads
+
+    def begin(self, base: BaseName, packs: Set[str], previous: BaseName | None, checked: Checked) -> None:
+        """List the packs of a base. previous: the shard's last base that counted in this archive."""
+        self._downloads.add(Download.query(PACKS + base.folder, partial(self._list, frozenset(packs), previous)), checked)
+
+    def read_next(self, check: PackCheck, checked: Checked) -> None:
+        """Read the next unread pack."""
+        pack = check.unread[0]
+
+        def answered(is_sound: bool | Exception, now_ms: float) -> None:
+            if isinstance(is_sound, Exception):
+                checked(is_sound, now_ms)
+            else:
+                checked(PackCheck("", check.unread[1:]) if is_sound else PackCheck(pack), now_ms)
+
+        self._downloads.add(Download.query(f"{pack}#check", partial(self._is_sound, pack)), answered)
+
+    def look_again(self, returned: Callable[[ShardId, float], None]) -> None:
+        """Read the missing packs. returned: called with each shard whose pack is sound now."""
+
+        def answered(shard: ShardId, check: PackCheck | Exception, now_ms: float) -> None:
+            if isinstance(check, PackCheck) and not check.lost and shard in self.missing:
+                del self.missing[shard]
+                returned(shard, now_ms)
+
+        for shard, pack in self.missing.items():
+            self.read_next(PackCheck("", (pack,)), partial(answered, shard))
+
+    def _list(self, packs: Set[str], previous: BaseName | None, store: Store) -> PackCheck:
+        folders = sorted({pack[: pack.rindex("/") + 1] for pack in packs})
+        if missing := packs - {name for folder in folders for name in store.names(folder)}:
+            return PackCheck(max(missing))  # a copy in the order of the names brings it last
+        if previous is not None:
+            with suppress(ArchiveDamaged):
+                packs = packs - set(decode_end(store.read(previous.end), self._cluster, previous).packs)
+        return PackCheck("", tuple(sorted(packs)))
+
+    def _is_sound(self, pack: str, store: Store) -> bool:
+        try:
+            decode_pack(pack, store.read(pack), self._cluster)
+        except ArchiveDamaged:
+            return False
+        return True

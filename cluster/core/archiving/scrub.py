@@ -1,0 +1,76 @@
+"""Reads archived objects back, one in each round, to find damage that their names do not show.
+
+The shards led here take turns. Each goes through the records and packs of its base, and the log objects that audits look for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import chain
+
+from cluster.archive.bases import decode_end, decode_with_rows
+from cluster.archive.logs import decode_log
+from cluster.archive.names import BaseName, parse_base_name
+from cluster.archive.objects import Download, Store
+from cluster.archive.packs import decode_pack
+from cluster.core.archiving.downloads import Downloads
+from cluster.core.context import CoreContext
+from cluster.errors import ArchiveDamaged
+from cluster.ids import ShardId
+from cluster.shard.archived import Archived
+from cluster.shard.replica import ShardReplica
+
+
+class Scrubber:
+    """lost: called with a shard of which an object is damaged or gone."""
+
+    def __init__(self, context: CoreContext, downloads: Downloads, lost: Callable[[ShardReplica, float], None]) -> None:
+        self._context = context
+        self._cluster = context.directory.cluster_id.hex()
+        self._downloads = downloads
+        self._lost = lost
+        self._queue: list[ShardId] = []
+        """The shards that have not had their turn in this pass."""
+        self._pass = 0
+        """Selects the object of each shard."""
+        self._reading = False
+
+    def begin_round(self, now_ms: float) -> None:
+        """Read an object of the next shard, unless the last one is still on its way."""
+        if self._reading:
+            return
+        if not self._queue:
+            self._queue = [shard for shard, replica in self._context.replicas.items() if replica.serves]
+            # The clock chooses where a process begins. Otherwise frequent restarts would always read the same objects.
+            self._pass = self._pass + 1 if self._pass else self._context.clocks.read_ms(now_ms)
+        while self._queue and not self._reading:
+            replica = self._context.replicas.get(self._queue.pop())
+            if replica is None or replica.archive is None or not replica.serves:
+                continue
+            archived = replica.archive.archived
+            if archived.base and (base := parse_base_name(archived.base_folder)) is not None:
+                self._reading = True
+                download = Download.query(f"{base.folder}#scrub", partial(self._read, base, archived.audited_logs, self._pass))
+                self._downloads.add(download, partial(self._answered, replica, archived))
+
+    def _read(self, base: BaseName, logs: tuple[str, ...], turn: int, store: Store) -> None:
+        """Raises ArchiveDamaged and Unavailable."""
+        end = decode_end(store.read(base.end), self._cluster, base)
+        names = list(chain(map(base.records, range(end.objects)), end.packs, logs))
+        if not names:
+            return
+        number = turn % len(names)
+        name = names[number]
+        body = store.read(name)
+        if number < end.objects:
+            decode_with_rows(body, self._cluster, base, number)
+        else:
+            (decode_log if name in logs else decode_pack)(name, body, self._cluster)
+
+    def _answered(self, replica: ShardReplica, read: Archived, outcome: Exception | None, now_ms: float) -> None:
+        """Audits report a store that does not answer."""
+        self._reading = False
+        is_held = self._context.replicas.get(replica.id) is replica
+        if isinstance(outcome, ArchiveDamaged) and is_held and replica.archive and replica.archive.archived.continues(read):
+            self._lost(replica, now_ms)

@@ -1,0 +1,239 @@
+"""Builds a node's pump from what is on its disk, for real nodes and for simulated ones.
+
+Invariant: a start needs only the disk. It does not wait for gossip or for the system shard.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from cluster.core import node_metadata
+from cluster.core.deploy.bundles import BundleFetch
+from cluster.core.liveness import GroupLiveness, NodeLiveness
+from cluster.core.node_core import CoreConfig, NodeCore
+from cluster.core.node_metadata import Held, HeldShards
+from cluster.core.snapshot.transfers import TransferConfig, Transfers
+from cluster.documents.runtime import Loader
+from cluster.errors import LogLost, OperatorError, StorageDamaged
+from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId
+from cluster.raft.config import RaftConfig
+from cluster.router import Router
+from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.apply.runner import RunningMarker
+from cluster.shard.assembly import Dependencies, open_replica
+from cluster.shard.compaction import CompactionConfig
+from cluster.shard.members import Members
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.directory import Directory
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import COMMANDS_MAX
+from cluster.shard.model.files import Files
+from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
+from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import read_salvage
+from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
+from cluster.shardmap.map import MapState, ShardMap, bootstrap
+from cluster.storage import refused_heals
+from cluster.storage.bundles import BundleStore
+from cluster.storage.engine import Batch, Engine
+from cluster.storage.shard_copy import copy_shard
+
+if TYPE_CHECKING:
+    import random
+
+
+@dataclass(frozen=True, slots=True)
+class CoreDependencies:
+    """Everything that a pump gets from outside.
+
+    generation: the number of this boot. It must be durable before any message is sent.
+    power_lost_before: the newest generation before which unsynced writes may have been lost; 0 if there is none.
+    first_nodes, shard_count, replication_factor: define the first shard map, which is valid until the system shard decides
+        another one. first_nodes is empty if the decisions are on the disk.
+    peers: the other nodes, until the decisions name them. Default: the other first nodes.
+    cache_bytes_max: for all shards together. commands_max: in one log entry.
+    clock: monotonic milliseconds. entropy: n random bytes from the operating system.
+    random: for uses where values only have to be spread, such as timeouts.
+    """
+
+    node: NodeId
+    engine: Engine
+    generation: int
+    first_nodes: list[NodeId]
+    shard_count: int
+    replication_factor: int
+    loader: Loader
+    marker: RunningMarker
+    on_failure: Callable[[HandlerFailure], None]
+    clock: Callable[[], float]
+    entropy: Callable[[int], bytes]
+    random: random.Random
+    cache_bytes_max: int
+    checkpoints: bool = True
+    raft: RaftConfig = field(default_factory=RaftConfig)
+    core: CoreConfig = field(default_factory=CoreConfig)
+    compaction: CompactionConfig = field(default_factory=CompactionConfig)
+    commands_max: int = COMMANDS_MAX
+    connection_grace_ms: int = GRACE_MS
+    peers: list[NodeId] | None = None
+    crowds: WatchGroupLimits = USUAL_CROWDS
+    cluster_id: bytes = b""
+    power_lost_before: int = 0
+
+
+class _SystemShardListener:
+    """Passes on what this node's replica of the system shard applies: bundles to the disk, decisions to the pump."""
+
+    def __init__(self, directory: Directory, bundles: BundleStore) -> None:
+        self._directory = directory
+        self._bundles = bundles
+        self.core: NodeCore | None = None
+
+    def changed(self, live: LiveDocument, turn: ReadyBuilder) -> None:
+        instance = live.instance
+        if not isinstance(instance, SystemInstance):
+            return
+        for code_hash, bundle in instance.new_bundles:
+            self._bundles.put(turn.batch, code_hash, bundle)
+            self._directory.missing.discard(code_hash)
+        instance.new_bundles.clear()
+        assert self.core is not None, "nothing is applied before the pump is built"
+        with self.core.containment.node_wide:
+            self.core.metadata_sync.take(instance.metadata)
+
+
+def open_core(around: CoreDependencies) -> NodeCore:
+    """Build the pump with all replicas of this node. A replica whose log cannot be read is recorded as lost, and not opened.
+    Raises StorageDamaged if the node's own records cannot be read.
+    """
+    now_ms = around.clock()
+    bundles = BundleStore(around.engine)
+    files = Files(around.engine, around.generation, around.core.uploads_kept_ms)
+    barred = node_metadata.barred(around.engine)
+
+    def is_recovering() -> bool:
+        return any(each.belongs and each.node in barred for each in directory.metadata.nodes)
+
+    directory = Directory(bundles, around.loader, {SYSTEM_CODE: SystemProgram(around.loader, bundles, is_recovering)}, files)
+    directory.connection_grace_ms = around.connection_grace_ms
+    directory.cluster_id = around.cluster_id
+    directory.named = bundles.named()
+    directory.shares.clock = directory.traces.clock = around.clock
+    directory.traces.node = around.node
+    directory.settings.history_ms = around.core.history_ms
+    remembered = node_metadata.directory(around.engine)
+    if remembered is not None:
+        directory.absorb_encoded(remembered)
+    decided = directory.metadata.shard_map
+    first_map = _first_map(around, decided)
+    held = node_metadata.held(around.engine, around.node, first_map)
+    holding = [one for one in held.values() if one.replica]
+    dependencies = Dependencies(
+        node=around.node,
+        engine=around.engine,
+        directory=directory,
+        marker=around.marker,
+        random=around.random,
+        entropy=around.entropy,
+        raft=around.raft,
+        on_failure=around.on_failure,
+        cache_bytes_max=around.cache_bytes_max // max(1, len(holding)),
+        checkpoints=around.checkpoints,
+        compaction=around.compaction,
+        commands_max=around.commands_max,
+        crowds=around.crowds,
+        power_lost_before=around.power_lost_before,
+    )
+    promise_ms = int(around.raft.election_timeout_ms_min) if around.raft.lease_reads else 0
+    own_store = node_metadata.own_store(around.engine, around.entropy)
+    liveness = NodeLiveness(around.node, around.generation, own_store, promise_ms, around.core.step_ms_max)
+    system = _SystemShardListener(directory, bundles)
+
+    router = Router(around.node, ShardMap(decided) if decided is not None else first_map)
+
+    def open_held(one: Held, now_ms: float) -> ShardReplica:
+        number = one.shard.shard
+        mapped = router.map.get(number)
+        if mapped is not None and mapped == one.shard:
+            # Saves memory: there are thousands of shards, and equal objects are shared.
+            first = node_metadata.first_configuration(mapped)
+            one = msgspec.structs.replace(one, shard=mapped, first=first if first == one.first else one.first)
+        members = Members(one.first)
+        watch = system.changed if number == SYSTEM_SHARD else None
+        group = GroupLiveness(liveness, number, members)
+        return open_replica(one.shard, one.replica, members, one.first, dependencies, group, now_ms, one.term, watch)
+
+    system.core = NodeCore(
+        node=around.node,
+        peers=[node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers),
+        router=router,
+        directory=directory,
+        liveness=liveness,
+        replicas=_opened(held, open_held, around.engine, now_ms),
+        held=held,
+        aside=node_metadata.aside(around.engine),
+        open_held=open_held,
+        blank=node_metadata.is_blank(around.engine),
+        bundles=BundleFetch(bundles, directory),
+        transfers=_transfers(around.core, directory, liveness, now_ms),
+        barred=barred,
+        agreed=node_metadata.agreed(around.engine),
+        stores=node_metadata.peer_stores(around.engine),
+        config=around.core,
+        clock=around.clock,
+        entropy=around.entropy,
+        cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
+        divergence_reports=node_metadata.divergence_reports(around.engine),
+        refused_heals=lambda: refused_heals.stored(around.engine),
+        read_salvage=partial(read_salvage, around.engine),
+        copy_shard=partial(copy_shard, around.engine),
+        now_ms=now_ms,
+    )
+    return system.core
+
+
+def _transfers(config: CoreConfig, directory: Directory, liveness: NodeLiveness, now_ms: float) -> Transfers:
+    paced = TransferConfig(
+        config.snapshot_bytes_per_second,
+        config.election_timeout_ms,
+        config.snapshot_chunk_bytes,
+        lambda: directory.settings.kept_ms_max,
+    )
+    return Transfers(paced, liveness.responds, now_ms)
+
+
+def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
+    """The shard map from which an empty data directory gets its first replicas. A node that joined later gets none from it."""
+    if decided is not None and not around.first_nodes:
+        return ShardMap(decided)
+    return bootstrap(around.first_nodes, around.shard_count, around.replication_factor)
+
+
+def _opened(
+    held: HeldShards, open_held: Callable[[Held, float], ShardReplica], engine: Engine, now_ms: float
+) -> dict[ShardId, ShardReplica]:
+    """Open the replicas of this node. Those that cannot be opened are recorded as lost in `held`."""
+    replicas: dict[ShardId, ShardReplica] = {}
+    for shard, one in list(held.items()):
+        if one.replica:
+            try:
+                replicas[shard] = open_held(one, now_ms)
+            except (StorageDamaged, LogLost) as error:
+                held[shard] = _lost(one, error, engine)
+    return replicas
+
+
+def _lost(one: Held, error: OperatorError, engine: Engine) -> Held:
+    """Record a replica as lost: it may have acknowledged entries and granted votes that are gone."""
+    lost = msgspec.structs.replace(one, replica=ReplicaId(0), lost=one.replica, why=error.message)
+    batch = Batch()
+    node_metadata.remember_held(batch, lost)
+    engine.write(batch)
+    engine.sync()
+    return lost

@@ -1,0 +1,104 @@
+"""Draws what this node may use of the balances of spaces.
+
+Each space with a balance has an account, a document that grants steps to nodes. It is asked again when half of the last grant
+is used. Meanwhile commands go on, so nobody waits for an account.
+
+A node says how much it has used since it started, and is told how much it may use in all. So a question may be repeated, and
+its answers may come late or twice. What a node that dies had left is lost, and what it owed is forgotten: both are at most
+`LEASE_STEPS`, and what was on its way.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import msgspec
+
+from cluster.access import CLUSTER_AUTHORITY
+from cluster.core.clients.streams import Streams
+from cluster.core.context import CoreContext
+from cluster.session.operations import Delta, Kind, Operation, Reply
+
+ACCOUNTS: Final = "moot-accounts"
+"""The space of all accounts."""
+RETRY_MS: Final = 100.0
+NEW_DAY_MS: Final = 60_000.0
+"""How late a space may notice that it has the steps of a new day."""
+
+_decode_drawn = msgspec.json.Decoder(tuple[int, int]).decode
+
+
+class Balances:
+    """What this node may use, space by space."""
+
+    def __init__(self, context: CoreContext, streams: Streams) -> None:
+        self._usage = context.directory.usage
+        self._principal = f"{context.node}@{CLUSTER_AUTHORITY}"
+        self._who = {"node": context.liveness.store_id.hex(), "process": context.liveness.generation}
+        self._streams = streams
+        self._number = 0
+        """The stream on which accounts are asked."""
+        self._last = 0
+        self._asked: dict[int, tuple[str, int, int]] = {}
+        """By question: the space, what was paid for it, and its daily quota, as far as this node knew."""
+        self._again: dict[str, float] = {}
+        """By space, when its account is asked again, because it did not answer, or gave nothing."""
+        self.deadline_ms = math.inf
+
+    @property
+    def busy(self) -> bool:
+        """Whether the next turn has to ask."""
+        return bool(self._usage.wanting)
+
+    def tick(self, now_ms: float) -> None:
+        """Ask all accounts that are to be asked."""
+        if not self.busy and now_ms < self.deadline_ms:
+            return
+        wanting, self._usage.wanting = self._usage.wanting, {}
+        if now_ms >= self.deadline_ms:
+            wanting |= dict.fromkeys([space for space, at_ms in self._again.items() if at_ms <= now_ms])
+            self._again = {space: at_ms for space, at_ms in self._again.items() if at_ms > now_ms}
+            self.deadline_ms = min(self._again.values(), default=math.inf)
+        if not self._number:
+            self._number = self._streams.open(self._arrived)
+        self._streams.submit(self._number, [self._question(space) for space in wanting], now_ms)
+
+    def _question(self, space: str) -> Operation:
+        lease = self._usage.leases[space]
+        lease.asked = True
+        self._last += 1
+        self._asked[self._last] = (space, lease.paid, lease.daily)
+        amounts = {"used": lease.used, "paid": lease.paid, "daily": lease.daily, "wanted": self._usage.lease_steps}
+        payload = msgspec.json.encode(self._who | amounts)
+        return Operation(self._last, Kind.SEND.value, ACCOUNTS, space, self._principal, "draw", payload)
+
+    def _arrived(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
+        """Take the answers of accounts."""
+        for reply in events:
+            assert isinstance(reply, Reply), "it watches nothing"
+            self._answered(reply, now_ms)
+
+    def _answered(self, reply: Reply, now_ms: float) -> None:
+        space, paid, daily = self._asked.pop(reply.id)
+        if reply.failure is not None:
+            self._ask_again(space, now_ms + RETRY_MS)
+            return
+        lease = self._usage.leases[space]
+        granted, left = _decode_drawn(reply.payload)
+        more = granted > lease.granted
+        lease.asked = False
+        lease.last = max(0, granted - max(lease.granted, lease.used))
+        lease.granted = max(lease.granted, granted)
+        lease.empty_at = paid if left <= 0 and daily == lease.daily else -1  # the account has not heard of a newer quota
+        if left <= 0 and lease.daily:
+            self._ask_again(space, now_ms + NEW_DAY_MS)
+        if lease.wanting and more:
+            self._usage.wanting[space] = None
+        elif lease.wanting:  # whoever gets nothing and asks again at once would ask all the time
+            lease.asked = True
+            self._ask_again(space, now_ms + RETRY_MS)
+
+    def _ask_again(self, space: str, at_ms: float) -> None:
+        self._again[space] = at_ms
+        self.deadline_ms = min(self.deadline_ms, at_ms)

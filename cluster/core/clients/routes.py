@@ -1,0 +1,173 @@
+"""Finds the leader of a shard, as far as this node can tell, and hands it what client streams send."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from cluster.core.clients.unreachable_leaders import UnreachableLeaders
+from cluster.core.context import CoreContext
+from cluster.empty import NO_ITEMS
+from cluster.errors import StaleRoute, StorageFull
+from cluster.ids import NodeId, ShardId
+from cluster.placement.recovery_sources import has_quorum
+from cluster.session.failures import failure_of
+from cluster.session.operations import COMMAND_KINDS, Kind, Operation, Reply
+from cluster.shard.messages.ready import ForwardItem, GrantItem, StreamKey
+from cluster.shard.replica import ShardReplica
+
+STREAM_BITS = 32
+FILLING = (COMMAND_KINDS | {Kind.UPLOAD}) - {Kind.ERASE}
+"""What a node refuses that is short of room. An erasure makes some."""
+
+
+def first_stream(generation: int) -> int:
+    """A process numbers its streams above this, by its boot generation."""
+    return generation << STREAM_BITS
+
+
+class Routes:
+    """used: called with each shard that a client uses and this node has a replica of. patience_ms: an election timeout."""
+
+    def __init__(self, context: CoreContext, used: Callable[[ShardId], None], patience_ms: float, now_ms: float) -> None:
+        self._node = context.node
+        self._replicas = context.replicas
+        self._connected = context.connected
+        self._router = context.router
+        self._liveness = context.liveness
+        self._schedule = context.schedule
+        self._turn = context.turn
+        self._traces = context.directory.traces
+        self._contain = context.contain
+        self._used = used
+        self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)
+        self.storage_full = ""
+        """Why this node takes no commands at the moment (its disk is too full), else empty; it still serves reads."""
+        self.full_nodes: Collection[NodeId] = ()
+        """The nodes that take no commands for that reason, as far as this one knows."""
+
+    # -- where a leader is -------------------------------------------------------------------------------------------
+
+    def leader(self, shard: ShardId) -> NodeId | None:
+        """Who leads a shard, as far as a local replica tells, or else what its leader tells all peers."""
+        replica = self._replicas.get(shard)
+        if replica is not None and not replica.health.failed:
+            return self._node if replica.leads else self._followed(replica)
+        return self._liveness.leader_of(shard, self._connected) or self._router.hinted(shard)
+
+    def is_led(self, shard: ShardId) -> bool:
+        """Whether a shard is known to have a leader. A hint does not count: it outlives a leader that has no successor."""
+        replica = self._replicas.get(shard)
+        if replica is not None and not replica.health.failed:
+            return self.leader(shard) is not None
+        return self._liveness.leader_of(shard, self._connected) is not None
+
+    def _followed(self, replica: ShardReplica) -> NodeId | None:
+        """Who leads the shard of a local replica. Only voters have an election timeout: a learner keeps its leader until
+        another one writes to it. So heartbeats speak for a learner.
+        """
+        configuration = replica.raft.configuration
+        if replica.replica in configuration.voters or replica.replica in configuration.outgoing:
+            return replica.leader_node
+        vouched = self._liveness.vouched(replica.id, self._connected)
+        return vouched[1] if vouched is not None and vouched[0] >= replica.raft.term else None
+
+    @property
+    def _reachable(self) -> set[NodeId]:
+        """The peers that can be sent to, are heard, and answer."""
+        return self._liveness.reachable(self._connected)
+
+    def reaches(self, node: NodeId) -> bool:
+        """Whether a peer can be sent to, is heard, and answers."""
+        return node in self._reachable
+
+    def reached(self, shard: ShardId) -> NodeId | None:
+        """Who leads a shard, if that is known and can be sent to from here."""
+        leader = self.leader(shard)
+        return leader if leader == self._node or leader in self._reachable else None
+
+    def locate(self, shard: ShardId) -> NodeId | None:
+        """Where the leader of a shard is believed to be, for a client that uses it; None when no candidate is reachable."""
+        replica = self._replicas.get(shard)
+        if replica is not None and replica.health.failed:  # it knows no leader any more, and can only refuse
+            return self._liveness.leader_of(shard, self._reachable) or self._node
+        if replica is not None and replica.leads:
+            return self._node
+        reachable = self._reachable
+        if replica is not None:
+            self._used(shard)
+            found = self._router.node_for(shard, self._followed(replica), reachable)
+        else:
+            found = self._liveness.leader_of(shard, reachable)
+        if found is not None:
+            return found
+        self.unreachable_leaders.want(shard)
+        if replica is not None or self.unreachable_leaders.failure(shard) is not None:
+            return None
+        return self._router.any_replica_for(shard, reachable)
+
+    # -- what goes there ---------------------------------------------------------------------------------------------
+
+    def forward(self, node: NodeId, shard: ShardId, stream: int, operations: list[Operation]) -> None:
+        """Hand operations of a local stream to a node, which may be this one."""
+        if node == self._node:
+            self.submit_here(shard, (node, stream), operations)
+        elif node in self._connected:
+            traced = self._traces.leave((self._node, stream), node, operations) if self._traces.waiting else NO_ITEMS
+            self._turn.send_now(node, ForwardItem(shard, stream, operations, traced))
+
+    def grant(self, node: NodeId, shard: ShardId, stream: int, watch: int, credit_bytes: int) -> None:
+        """Hand credit of a watch to a node, which may be this one."""
+        if node != self._node:
+            if node in self._connected:
+                self._turn.send_now(node, GrantItem(shard, stream, watch, credit_bytes))
+            return
+        self.grant_here(shard, (node, stream), watch, credit_bytes)
+
+    def grant_here(self, shard: ShardId, stream: StreamKey, watch: int, credit_bytes: int) -> None:
+        """Give credit of a watch to this node's replica of a shard. The viewer may catch up at once."""
+        replica = self._replicas.get(shard)
+        if replica is not None:
+            self._turn.complete = len(self._turn.batch.operations)
+            try:
+                replica.fanout.grant(stream, watch, credit_bytes, self._turn)
+            except Exception as error:
+                self._contain(replica, error)
+
+    def submit_here(self, shard: ShardId, stream: StreamKey, operations: list[Operation]) -> None:
+        """Give operations to this node's replica of a shard, or refuse them."""
+        replica = self._replicas.get(shard)
+        if replica is None:
+            error = StaleRoute(
+                f"node {self._node} has no replica of shard {shard}",
+                shard_map_version=self._router.map.version,
+                leader=self._router.hinted(shard) or "",
+            )
+            for operation in operations:
+                self._turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
+            return
+        if self.storage_full:
+            operations = self._refuse_commands(stream, operations, self.storage_full)
+        elif self.full_nodes and not self.commits(replica):
+            full = f"too few replicas of shard {shard} are on disks with room; full are {', '.join(sorted(self.full_nodes))}"
+            operations = self._refuse_commands(stream, operations, full)
+        self._used(shard)
+        kinds = [operation.kind for operation in operations]
+        if Kind.WATCH in kinds or (Kind.QUERY in kinds and any(operation.stays for operation in operations)):
+            self._schedule.watches(shard, stream)
+        replica.submit(stream, operations)
+        self._schedule.ready[shard] = None
+        self._schedule.moved[shard] = None
+
+    def commits(self, replica: ShardReplica) -> bool:
+        """Whether the voters of a shard that this node reaches, and whose disks have room, are a quorum."""
+        now, node_of = replica.raft.configuration, replica.members.node_of
+        able = frozenset(self._reachable | {self._node}).difference(self.full_nodes)
+        return has_quorum(able, list(map(node_of, now.voters)), list(map(node_of, now.outgoing)))
+
+    def _refuse_commands(self, stream: StreamKey, operations: list[Operation], full: str) -> list[Operation]:
+        """Refuse what would write; returns what only reads, and erasures, which make room."""
+        failure = failure_of(StorageFull(full, retry_after_ms=1000))
+        for operation in operations:
+            if operation.kind in FILLING:
+                self._turn.reply(stream, Reply(operation.id, 0, 0, b"", failure))
+        return [operation for operation in operations if operation.kind not in FILLING]

@@ -1,0 +1,234 @@
+"""Merges what the clients of this node add to tallies.
+
+Of each tally one sum is on its way, as one message to its document. What comes meanwhile waits for the next one. So a document
+gets a few messages for a crowd, and the work for each client is done where it is connected.
+
+The node sends sums in a session of its own, so each runs once, also if leaders change. Nobody else remembers who has added. If
+this node dies, its clients do not know whether what they had on its way counts, and do not repeat it.
+
+Invariant: an addition that is acknowledged counts exactly once, every other one at most once.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from hashlib import blake2b
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.core.clients.streams import Streams
+from cluster.core.context import CoreContext
+from cluster.documents.handlers.additions import ADDERS_MAX, NOT_ASKED, Additions, decode_added, encode_additions
+from cluster.documents.runtime import ADDED_CHANNEL, Code
+from cluster.documents.state.tally import ADDED_MAX
+from cluster.errors import InvalidPayload, UnknownDocument
+from cluster.payloads import Payload, Relayed
+from cluster.session.client import ClientSession
+from cluster.session.client_events import (
+    Answered,
+    Connected,
+    Event,
+    Intent,
+    Received,
+    Settings,
+    StreamLimits,
+    Submitted,
+    TimeReached,
+)
+from cluster.session.failures import failure_of
+from cluster.session.identity import RANDOM_BYTES, new_identity
+from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.apply.answers import failure_of_outcome
+from cluster.shard.model.entries import ADDERS
+
+SETTINGS: Final = Settings(operation_timeout_ms=5_000, reply_timeout_ms=15_000, lost_reply_ms=15_000)
+"""Streams answer each operation within 10 s."""
+
+_Place = tuple[str, str, str]
+"""Space, key, and the name of the tally."""
+
+
+class Amount(Struct):
+    """The payload of an ADD."""
+
+    by: int = 1
+
+
+_amount_of = msgspec.json.Decoder(Amount).decode
+
+
+class _Sum:
+    """One message. by: how much each principal adds. waiting: the operations that are answered with it."""
+
+    __slots__ = ("by", "total", "waiting")
+
+    def __init__(self) -> None:
+        self.by: dict[str, int] = {}
+        self.total = 0
+        self.waiting: list[tuple[int, Operation]] = []
+
+    def takes(self, who: str, amount: int) -> bool:
+        """Whether the message has room for this."""
+        return self.total + amount <= ADDED_MAX and (who in self.by or len(self.by) < ADDERS_MAX)
+
+
+class TallyCoalescer:
+    """What clients of this node add."""
+
+    def __init__(self, context: CoreContext, streams: Streams) -> None:
+        self._directory = context.directory
+        self._cluster_time = context.cluster_time
+        self._origin = f"{context.node} {context.liveness.generation}"
+        self._streams = streams
+        streams.answer_here(Kind.ADD, lambda number, operation: self._arrived.append((number, operation)))
+        self._arrived: list[tuple[int, Operation]] = []
+        """What clients add, with their streams, until the next turn."""
+        self._number = 0
+        """The stream on which sums are sent."""
+        self._session = b""
+        self._sessions = 0
+        self._machine: ClientSession | None = None
+        self._now_ms = 0.0
+        self._sums: dict[_Place, deque[_Sum]] = {}
+        self._sent: dict[int, _Place] = {}
+        """By ticket: the tallies whose first sum is on its way."""
+        self._ready: dict[_Place, None] = {}
+        """The tallies whose first sum may leave."""
+        self._last_ticket = 0
+        self._stirred = False
+        """Whether something was sent outside of a turn."""
+
+    @property
+    def busy(self) -> bool:
+        """Whether the next turn has to send something."""
+        return bool(self._arrived or self._ready or self._stirred)
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` has something to do, whatever arrives."""
+        wake_at_ms = None if self._machine is None else self._machine.wake_at_ms
+        return math.inf if wake_at_ms is None else wake_at_ms
+
+    def tick(self, now_ms: float) -> None:
+        """Merge what has arrived, and send the sums that nothing is before."""
+        if not self.busy and now_ms < self.deadline_ms:
+            return
+        self._now_ms = now_ms
+        self._stirred = False
+        added, self._arrived = self._arrived, []
+        for number, operation in added:
+            self._merge(number, operation)
+        if self._ready:
+            ready, self._ready = self._ready, {}
+            self._step(Submitted([self._intent(place) for place in ready]))
+        elif self._machine is not None:
+            self._step(TimeReached())
+
+    def _received(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
+        """Take the answers to sums."""
+        self._now_ms = now_ms
+        self._step(Received(events))
+        self._stirred = True
+
+    def _merge(self, number: int, operation: Operation) -> None:
+        """Put an addition into the newest sum of its tally."""
+        if not self._directory.metadata.upgraded:
+            self._send_alone(number, operation)  # older replicas do not know sums
+            return
+        try:
+            amount = _amount_of(operation.payload).by
+        except msgspec.DecodeError:
+            amount = 0
+        if not 1 <= amount <= ADDED_MAX:
+            error = InvalidPayload(f"an addition is 1 to {ADDED_MAX}", field="by")
+            self._streams.reply(number, Reply(operation.id, failure=failure_of(error)))
+            return
+        place, who = (operation.space, operation.key, operation.channel), operation.principal
+        sums = self._sums.get(place)
+        if sums is None:
+            sums = self._sums[place] = deque([_Sum()])
+            self._ready[place] = None
+        elif (len(sums) == 1 and place not in self._ready) or not sums[-1].takes(who, amount):
+            sums.append(_Sum())  # the first one is on its way, or the last one is full
+        newest = sums[-1]
+        newest.by[who] = newest.by.get(who, 0) + amount
+        newest.total += amount
+        newest.waiting.append((number, operation))
+
+    def _send_alone(self, number: int, operation: Operation) -> None:
+        """Send an addition as a message of its client. The gateway has the operation too, and repeats what is no addition."""
+        self._streams.submit(number, [msgspec.structs.replace(operation, kind=Kind.SEND.value)], self._now_ms)
+
+    def _intent(self, place: _Place) -> Intent:
+        self._last_ticket += 1
+        self._sent[self._last_ticket] = place
+        space, key, tally = place
+        payload = encode_additions(Additions(tally, self._sums[place][0].by))
+        return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload)
+
+    def _answered(self, ticket: int, reply: Reply) -> None:
+        """A sum was answered: tell its clients, and let the next one leave."""
+        place = self._sent.pop(ticket)
+        sums = self._sums[place]
+        done = sums.popleft()
+        if sums:
+            self._ready[place] = None
+        else:
+            del self._sums[place]
+        if reply.failure is not None:
+            missing = reply.failure.reason == UnknownDocument.reason
+            for number, operation in done.waiting:
+                if missing:
+                    self._send_alone(number, operation)  # which may create the document
+                else:
+                    self._streams.reply(number, Reply(operation.id, failure=reply.failure))
+            return
+        added = decode_added(reply.payload)
+        value = Relayed(msgspec.json.encode(added.value))
+        denied = {
+            who: failure_of_outcome(Kind.SEND, Code.DENIED, msgspec.json.encode(why))
+            for who, why in added.denied.items()
+            if why != NOT_ASKED
+        }
+        for number, operation in done.waiting:
+            if added.denied.get(operation.principal) == NOT_ASKED:
+                self._merge(number, operation)
+                continue
+            failure = denied.get(operation.principal)
+            payload: Payload = value if failure is None else b""
+            self._streams.reply(number, Reply(operation.id, reply.epoch, reply.index, payload, failure))
+
+    # -- the session -------------------------------------------------------------------------------------------------
+
+    def _step(self, event: Event) -> None:
+        if self._machine is None:
+            self._machine = ClientSession(self._make_session, lambda: 0.5, SETTINGS)
+            self._number = self._streams.open(self._received)
+            self._connect()
+        assert self._machine is not None
+        effects = self._machine.step(event, self._now_ms)
+        for frame in effects.frames:
+            self._session = frame.session or self._session
+            for operation in frame.operations:
+                operation.principal, operation.session = ADDERS, self._session
+            self._streams.submit(self._number, frame.operations, self._now_ms)
+        for happened in effects.happened:
+            assert isinstance(happened, Answered), "it watches nothing"
+            self._answered(happened.ticket, happened.reply)
+        if effects.disconnect:
+            self._connect()
+
+    def _connect(self) -> None:
+        """The way to the leaders is always open. Whatever is not answered is sent again."""
+        assert self._machine is not None
+        self._session = self._machine.session
+        self._step(Connected(StreamLimits(), self._session))
+
+    def _make_session(self) -> bytes:
+        """A name that no other session has: no process has the same generation of the same node."""
+        self._sessions += 1
+        unique = blake2b(f"{self._origin} {self._sessions}".encode(), digest_size=RANDOM_BYTES).digest()
+        return new_identity(self._cluster_time.read(self._now_ms), unique)

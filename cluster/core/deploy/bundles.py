@@ -1,0 +1,137 @@
+"""Fetches bundles of code from peers. A bundle is named by its hash, so every answer can be checked.
+
+What somebody needs comes at once. All other code of the timelines and of this node's documents comes one by one: when a
+document is used again after a long time, the nodes that had its code may all have been replaced.
+
+While a peer may have code that is lacking here, this node does not cut the system shard's log. That peer may have it only in
+entries that it has not applied, and a snapshot brings no code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence, Set
+from dataclasses import dataclass, field
+
+from cluster.errors import InvalidRequest, StorageDamaged
+from cluster.ids import NodeId
+from cluster.shard.messages.ready import BundleRequest, ReadyBuilder
+from cluster.shard.model.directory import Directory
+from cluster.shard.system.program import bundle_hash
+from cluster.storage.bundles import BundleStore
+from cluster.storage.engine import Batch
+
+ASK_EVERY_MS = 200.0
+COLLECT_AGAIN_MS = 2_000.0
+"""If a bundle that nobody waits for has not come after this time, it is the next one's turn."""
+
+
+@dataclass(slots=True)
+class _Search:
+    """For one bundle. requests: says which peer is next. lacking: peers that have said that they do not have it."""
+
+    requests: int
+    lacking: set[NodeId] = field(default_factory=set)
+
+
+class BundleFetch:
+    """Asks one peer after the other until no bundle is missing."""
+
+    def __init__(self, storage: BundleStore, directory: Directory) -> None:
+        self._storage = storage
+        self._directory = directory
+        self._asked_ms = float("-inf")
+        self._requests = 0
+        self._seen = (-1, 0)
+        """The version of the decisions, and how much code snapshots had named, when all that was wanted last."""
+        self._there: set[bytes] = set()
+        """Code that this node has, as far as it was looked for."""
+        self._wanted: dict[bytes, _Search] = {}
+        """Code that is not known to be here, the next first."""
+        self._collected: bytes | None = None
+        """The bundle that a peer was asked for although nobody waits for it."""
+        self._collecting_ms = float("-inf")
+
+    def get(self, code_hash: bytes) -> bytes | None:
+        """A bundle; None if it is not here. A damaged one is as good as none: it comes again when it is needed."""
+        try:
+            return self._storage.get(code_hash)
+        except StorageDamaged:
+            return None
+
+    def ask(self, missing: set[bytes], peers: list[NodeId], now_ms: float, turn: ReadyBuilder) -> None:
+        """Ask the next peer for all missing bundles, at most every ASK_EVERY_MS."""
+        if not peers or now_ms - self._asked_ms < ASK_EVERY_MS:
+            return
+        self._asked_ms = now_ms
+        self._requests += 1
+        peer = peers[self._requests % len(peers)]
+        for code_hash in sorted(missing):
+            turn.send_bulk(peer, BundleRequest(code_hash))
+
+    def collect(self, peers: list[NodeId], now_ms: float, turn: ReadyBuilder) -> None:
+        """Look whether this node has the next bundle that it should have, and ask a peer for it if not."""
+        directory = self._directory
+        if self._seen != (seen := (directory.metadata.version, len(directory.named))):
+            self._seen = seen
+            self._want(directory.codes | directory.named)
+        self._want(directory.missing)
+        if self._collected is not None:
+            if now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
+                return
+            self._wanted[self._collected] = self._wanted.pop(self._collected)
+            self._collected = None
+        if not (self._wanted and peers):
+            return
+        code_hash, search = next(iter(self._wanted.items()))
+        if self.get(code_hash) is not None:
+            self._found(code_hash)
+            return
+        self._collected, self._collecting_ms = code_hash, now_ms
+        search.requests += 1
+        likely = [peer for peer in peers if peer not in search.lacking] or peers
+        turn.send_bulk(likely[search.requests % len(likely)], BundleRequest(code_hash))
+
+    def may_get_more(self, peers: list[NodeId]) -> bool:
+        """Whether one of these peers may have code that this node lacks."""
+        return any(not search.lacking.issuperset(peers) for search in self._wanted.values())
+
+    def receive(self, node: NodeId, code_hash: bytes, bundle: bytes, batch: Batch) -> bool:
+        """Store a bundle from a peer. Returns whether it was lacking. Raises InvalidRequest if it does not have this hash."""
+        search = self._wanted.get(code_hash)
+        if not bundle and search is not None and node not in search.lacking:
+            search.lacking.add(node)
+            if code_hash == self._collected:
+                self._collected = None  # the next peer is asked without a pause
+        if not bundle or (search is None and code_hash not in self._directory.missing):
+            return False
+        if bundle_hash(bundle) != code_hash:
+            raise InvalidRequest("a peer sent other bytes than the bundle that was asked for")
+        self._store(code_hash, bundle, batch)
+        return True
+
+    def install(self, part: bytes, earlier: Sequence[bytes], batch: Batch) -> None:
+        """Store a bundle that nobody has asked for, or a part of one.
+
+        earlier: the hashes of the stored parts that this one completes. Raises InvalidRequest if a part is lacking.
+        """
+        parts = [body for each in earlier if (body := self.get(each)) is not None]
+        if not part or len(parts) < len(earlier):
+            raise InvalidRequest("a part of the bundle is empty, or not on this node")
+        self._store(bundle_hash(part), part, batch)
+        if earlier:
+            self._store(bundle_hash(b"".join([*parts, part])), (*earlier, bundle_hash(part)), batch)
+
+    def _store(self, code_hash: bytes, body: bytes | tuple[bytes, ...], batch: Batch) -> None:
+        self._storage.put(batch, code_hash, body)
+        self._directory.missing.discard(code_hash)
+        self._found(code_hash)
+
+    def _want(self, codes: Set[bytes]) -> None:
+        for code_hash in sorted(codes - self._there):
+            self._wanted.setdefault(code_hash, _Search(len(self._wanted)))  # so the searches begin at different peers
+
+    def _found(self, code_hash: bytes) -> None:
+        self._there.add(code_hash)
+        self._wanted.pop(code_hash, None)
+        if code_hash == self._collected:
+            self._collected = None

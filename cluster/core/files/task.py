@@ -1,0 +1,45 @@
+"""The part of a node that deals with large files."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from cluster.core.context import CoreContext
+from cluster.core.files.catch_up import FileCatchUpTracker
+from cluster.core.files.fetcher import FileFetcher
+from cluster.core.files.quorum import FileQuorumTracker
+from cluster.core.files.reconciler import FileReconciler
+
+
+class FilesTask:
+    """See `cluster.core.files`. A node without large files does nothing here."""
+
+    def __init__(self, context: CoreContext, has_unsettled: Callable[[], bool], bytes_per_second: int, now_ms: float) -> None:
+        self._files = context.directory.files
+        self._uploads = context.directory.uploads
+        self._turn = context.turn
+        self.fetcher = FileFetcher(context, bytes_per_second, now_ms)
+        self.quorum = FileQuorumTracker(context, self.fetcher)
+        self.catch_up = FileCatchUpTracker(context)
+        self.reconciler = FileReconciler(context, has_unsettled, now_ms)
+
+    @property
+    def busy(self) -> bool:
+        """See Part."""
+        return self.reconciler.busy
+
+    @property
+    def deadline_ms(self) -> float:
+        """See Part."""
+        uploads_ms = self._uploads.deadline_ms if len(self._uploads) else math.inf
+        return min(self.reconciler.deadline_ms, self.fetcher.deadline_ms, self.quorum.deadline_ms, uploads_ms)
+
+    def tick(self, now_ms: float) -> None:
+        """See Part."""
+        if now_ms < self.deadline_ms and not self.busy:
+            return
+        self.reconciler.tick(now_ms)
+        self._uploads.end_silent(self._turn.batch, now_ms)
+        self.quorum.tick(now_ms)
+        self.fetcher.tick(now_ms)

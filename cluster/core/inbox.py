@@ -1,0 +1,539 @@
+"""Decodes the frames of peers on the Raft and bulk lanes, and gives each item to the part that handles it.
+
+The table in `Inbox` has a row for each type of item. A new type needs its struct in the union of its lane (`RaftLaneItem` or
+`BulkLaneItem`), and a row here.
+
+Peers run the same code, but their frames are not trusted. An invalid item (garbage, a document of another shard, a number out
+of range) is counted or refused. It never ends the node. What an unexpected exception costs depends on the row's `Scope`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence, Set
+from enum import Enum, auto
+from typing import Any, Final, NamedTuple, get_args
+
+from msgspec.structs import astuple
+
+from cluster.core import frames
+from cluster.core.archiving.archiver import Archiver
+from cluster.core.clients.control import ControlCalls
+from cluster.core.clients.routes import Routes
+from cluster.core.clients.streams import Streams
+from cluster.core.context import CoreContext
+from cluster.core.deploy.bundles import BundleFetch
+from cluster.core.deploy.compilations import CompilationExchange
+from cluster.core.deploy.metadata import MetadataSync
+from cluster.core.divergence.detector import DivergenceDetector
+from cluster.core.files.task import FilesTask
+from cluster.core.lanes import Lane
+from cluster.core.placement.agent import PlacementAgent
+from cluster.core.replicas.aborts import Aborts
+from cluster.core.replicas.halts import Halts
+from cluster.core.replicas.lifecycle import ReplicaLifecycle
+from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.snapshot.transfers import NUMBER_MAX, Transfers
+from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
+from cluster.errors import BudgetExceeded, ClusterError, InvalidRequest, RejectedError, StaleRoute
+from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, NodeId, ShardId, check_key, check_space
+from cluster.raft.configuration import without_configurations
+from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer
+from cluster.router import Router
+from cluster.session.failures import failure_of
+from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.apply.aborts import TEXT_CHARACTERS_MAX
+from cluster.shard.divergence import DOCUMENTS_COMPARED_MAX
+from cluster.shard.messages.divergence import (
+    AppliedItem,
+    CompareRequest,
+    DivergenceItem,
+    EvidenceRequest,
+    HealedItem,
+    VerdictItem,
+)
+from cluster.shard.messages.files import (
+    FileArchived,
+    FilesQuery,
+    FilesReply,
+    HoldOverdue,
+    HoldQuery,
+    HoldReply,
+    HoldRequest,
+    PartReply,
+    PartRequest,
+)
+from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
+from cluster.shard.messages.placement import OrderItem, ReportItem
+from cluster.shard.messages.ready import (
+    AbsentItem,
+    AnswerItem,
+    ArchivedItem,
+    BundleReply,
+    BundleRequest,
+    CloseItem,
+    CompiledItem,
+    CompileRequest,
+    ForwardItem,
+    GrantItem,
+    InquiryItem,
+    InviteItem,
+    LogShortItem,
+    LossItem,
+    LostItem,
+    MetadataReply,
+    MetadataRequest,
+    PullItem,
+    RaftItem,
+    ReachReply,
+    ReachRequest,
+    RemovedItem,
+    ResetItem,
+    SnapshotClose,
+    TransferItem,
+)
+from cluster.shard.refusals import silent_gateway
+from cluster.shard.removal import removal_of
+from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.storage.files import part_count
+from cluster.storage.keys import EPOCH_MAX
+
+_KINDS = frozenset(Kind)
+
+
+_USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem))
+"""These concern replicas and client streams only."""
+
+
+class Scope(Enum):
+    """The state that a handler may change, and that an unexpected exception in it leaves unknown."""
+
+    REPLICA = auto()
+    """That of the item's shard. The replica halts."""
+    PEER = auto()
+    """Only what is in flight with the sender. The lane is reset."""
+    NODE = auto()
+    """State that all shards share. The node ends."""
+
+
+REPLICA, PEER, NODE = Scope
+
+
+class Row(NamedTuple):
+    """How items of one type are handled: first `check`, then `handle`.
+
+    identified: whether the identity of their sender must have been checked (see `cluster.core.heartbeats`). If it was not, they
+        are ignored: a wiped node must not speak for the replicas that it had.
+    check: raises InvalidRequest for numbers out of range. None if no number does harm, or if `handle` checks the item.
+    """
+
+    handle: Callable[[NodeId, Any, float], None]
+    scope: Scope
+    identified: bool
+    check: Callable[[Any], None] | None = None
+
+
+class Inbox:
+    """Handles the frames of all peers on the Raft and bulk lanes. identified: the peers whose identity was checked.
+
+    fail_peer: resets a peer's lane after an unexpected exception.
+    """
+
+    def __init__(
+        self,
+        context: CoreContext,
+        *,
+        identified: Set[NodeId],
+        routes: Routes,
+        streams: Streams,
+        control: ControlCalls,
+        lifecycle: ReplicaLifecycle,
+        lost_logs: LostLogs,
+        halts: Halts,
+        aborts: Aborts,
+        transfers: Transfers,
+        divergences: DivergenceDetector,
+        placement: PlacementAgent,
+        metadata_sync: MetadataSync,
+        bundles: BundleFetch,
+        compilations: CompilationExchange,
+        archiver: Archiver | None,
+        files: FilesTask,
+        fail_peer: Callable[[NodeId, Lane, Exception, float], None],
+    ) -> None:
+        self.entries_bytes = 0
+        """How much of the entries that its shards need this node still takes, while it has no room. Set by the pump's owner."""
+        self.rows: Mapping[type, Row] = {
+            # Between the replicas of a shard.
+            RaftItem: Row(self._on_message, REPLICA, identified=True, check=check_message),
+            LogShortItem: Row(lost_logs.on_log_short, REPLICA, identified=True),
+            **dict.fromkeys(get_args(TransferItem | PullItem), Row(self._on_transfer, REPLICA, identified=False)),
+            **dict.fromkeys(
+                (AppliedItem, HealedItem, *get_args(DivergenceItem)), Row(self._on_comparison, REPLICA, identified=True)
+            ),
+            HaltQuery: Row(halts.on_query, REPLICA, identified=True, check=check_halt),
+            AbortQuery: Row(aborts.on_query, REPLICA, identified=True, check=check_abort),
+            AbortReply: Row(aborts.on_reply, REPLICA, identified=True),
+            # Its numbers are only compared with those of the halt here.
+            HaltReply: Row(halts.on_reply, REPLICA, identified=True),
+            # About the replicas that a node has, lacks or should have.
+            AbsentItem: Row(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
+            InquiryItem: Row(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
+            InviteItem: Row(lifecycle.on_invite, NODE, identified=True, check=check_placed),
+            RemovedItem: Row(lifecycle.on_removed, NODE, identified=True, check=check_removed),
+            # Its numbers are only compared with those of replicas here.
+            LossItem: Row(lost_logs.on_loss, NODE, identified=True),
+            LostItem: Row(lost_logs.on_lost, NODE, identified=True, check=check_placed),
+            ReportItem: Row(placement.on_item, NODE, identified=True, check=check_report),
+            OrderItem: Row(placement.on_item, NODE, identified=True, check=check_orders),
+            ArchivedItem: Row(self._on_archived, NODE, identified=True),
+            # Large files.
+            HoldRequest: Row(files.quorum.on_request, NODE, identified=True, check=check_hold),
+            HoldQuery: Row(files.quorum.on_query, NODE, identified=True),
+            HoldReply: Row(files.quorum.on_reply, NODE, identified=True, check=check_hold),
+            # Its number is only compared with the time.
+            HoldOverdue: Row(files.reconciler.on_overdue, NODE, identified=True),
+            FilesQuery: Row(files.catch_up.on_query, NODE, identified=True),
+            FilesReply: Row(files.catch_up.on_reply, NODE, identified=True),
+            PartRequest: Row(files.fetcher.on_request, PEER, identified=True, check=check_part),
+            PartReply: Row(files.fetcher.on_part, NODE, identified=True, check=check_part),
+            FileArchived: Row(self._on_file_archived, NODE, identified=True, check=check_file),
+            # Between a client's gateway and the leaders of shards.
+            ForwardItem: Row(self._on_forwarded, PEER, identified=False),
+            AnswerItem: Row(self._on_answer, PEER, identified=False),
+            GrantItem: Row(self._on_grant, PEER, identified=False),
+            CloseItem: Row(self._on_close, PEER, identified=False),
+            ResetItem: Row(self._on_reset, NODE, identified=False),
+            ReachRequest: Row(routes.unreachable_leaders.on_item, PEER, identified=True),
+            ReachReply: Row(routes.unreachable_leaders.on_item, NODE, identified=True),
+            # Decisions of the system shard, and deployed code.
+            MetadataRequest: Row(metadata_sync.on_request, PEER, identified=False),
+            MetadataReply: Row(metadata_sync.on_reply, NODE, identified=True),
+            BundleRequest: Row(self._on_bundle_request, PEER, identified=False),
+            BundleReply: Row(self._on_bundle, NODE, identified=False),
+            CompileRequest: Row(compilations.on_request, NODE, identified=False),
+            CompiledItem: Row(compilations.on_compiled, NODE, identified=False),
+        }
+        self._context = context
+        self._traces = context.directory.traces
+        self._identified = identified
+        self._routes = routes
+        self._streams = streams
+        self._control = control
+        self._lifecycle = lifecycle
+        self._transfers = transfers
+        self._divergences = divergences
+        self._bundles = bundles
+        self._compilations = compilations
+        self._archiver = archiver
+        self._fail_peer = fail_peer
+
+    def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
+        """Handle a RAFT or BULK frame. Returns how many of its items were invalid."""
+        garbage, schedule, turn = 0, self._context.schedule, self._context.turn
+        for item in frames.unpack_raft(frame) if lane is Lane.RAFT else frames.unpack_bulk(frame):
+            handle, scope, identified, check = self.rows[type(item)]
+            if type(item) not in _USUAL:
+                schedule.parts_called = True
+            if identified and node not in self._identified:
+                continue
+            at_risk = PEER
+            try:
+                if check is not None:
+                    check(item)
+                at_risk, turn.complete = scope, len(turn.batch.operations)
+                handle(node, item, now_ms)
+            except RejectedError:
+                garbage += 1
+            except Exception as error:
+                if at_risk is NODE:
+                    raise
+                replica = self._replica_of(item) if at_risk is REPLICA else None
+                if replica is None:
+                    self._fail_peer(node, lane, error, now_ms)
+                else:
+                    self._context.contain(replica, error)
+        return garbage
+
+    def _replica_of(self, item: Any) -> ShardReplica | None:
+        """The replica here of the shard that an item of the scope REPLICA is about."""
+        return self._context.replicas.get(item.command.shard if isinstance(item, AbortQuery | AbortReply) else item.shard)
+
+    def _on_message(self, node: NodeId, item: RaftItem, now_ms: float) -> None:
+        context = self._context
+        replica = context.replicas.get(item.shard)
+        if replica is None or replica.replica != item.receiver:
+            self._lifecycle.on_stray(node, item)
+            return
+        if not replica.members.names(item.sender, node):
+            removal = removal_of(replica, item.sender, node)
+            if removal is not None:
+                context.turn.send_now(node, removal)
+                return
+            if not replica.members.admits(item.sender, node):
+                if item.sender not in replica.raft.configuration.learners:
+                    return
+                replica.members.disown(item.sender)  # `removal_of` has answered if its place were known to be committed
+        message = item.message
+        if (
+            replica.health.no_room
+            and isinstance(message, AppendEntries)
+            and message.runs
+            and not self._has_room(replica, message)
+        ):
+            return  # as if it were lost: the leader sends it again, and mostly commits without this replica
+        if self._traces.logged and isinstance(message, AppendEntriesReply) and not message.rejected:
+            self._traces.stored(item.shard, message.term, message.index, node)
+        replica.receive(item.sender, node, message)
+        if not replica.raft.may_wait(item.sender, message):
+            context.schedule.ready[replica.id] = None
+
+    def _has_room(self, replica: ShardReplica, message: AppendEntries) -> bool:
+        """Whether a node without room takes these entries nevertheless.
+
+        A new leader answers reads when its first entry is committed. That one is empty. Others are taken if the shard needs
+        them, and not so many that they take the room of votes. Configurations count like votes: they are as small and as rare.
+        """
+        if not any(any(run.payloads) for run in message.runs):
+            return True
+        size = sum(len(payload) for run in message.runs for payload in without_configurations(run).payloads)
+        if size > self.entries_bytes or self._routes.commits(replica):
+            return False
+        self.entries_bytes -= size
+        return True
+
+    def _on_transfer(self, node: NodeId, item: TransferItem | PullItem, now_ms: float) -> None:
+        replica = self._context.replicas.get(item.shard)
+        if replica is None or replica.health.failed or not replica.members.admits(item.sender, node):
+            return
+        replica.members.heard(item.sender, node)
+        self._transfers.on_item(replica, item, now_ms, self._context.turn)
+        if isinstance(item, SnapshotClose) and item.done and self._archiver is not None:
+            with self._context.containment.node_wide:
+                self._archiver.tell([replica])
+        self._context.schedule.moved[replica.id] = None
+        self._context.replica_changed(replica, now_ms)
+
+    def _on_comparison(self, node: NodeId, item: AppliedItem | HealedItem | DivergenceItem, now_ms: float) -> None:
+        """Handle a message from a replica that compares documents with the one here."""
+        replica = self._context.replicas.get(item.shard)
+        if replica is None or item.receiver != replica.replica or not replica.members.names(item.sender, node):
+            return
+        if isinstance(item, AppliedItem):
+            self._divergences.on_applied(replica, item, now_ms, self._context.turn)
+            if self._divergences.compares:
+                self._context.schedule.parts_called = True
+            if replica.health.stalled and replica.give_way(item.sender, item.index, now_ms, self._context.turn):
+                self._context.replica_changed(replica, now_ms)
+            return
+        check_comparison(item, self._context.router)
+        if isinstance(item, HealedItem):
+            self._divergences.on_healed(replica, item, self._context.turn)
+        else:
+            self._divergences.on_item(replica, item, now_ms, self._context.turn)
+        self._context.schedule.moved[replica.id] = None
+        self._context.replica_changed(replica, now_ms)
+
+    def _on_file_archived(self, node: NodeId, item: FileArchived, now_ms: float) -> None:
+        self._context.directory.files.note_archived(item.hash, self._context.turn.batch)
+
+    def _on_archived(self, node: NodeId, item: ArchivedItem, now_ms: float) -> None:
+        if self._archiver is not None:
+            self._archiver.on_item(node, item, now_ms)
+
+    def _on_forwarded(self, node: NodeId, item: ForwardItem, now_ms: float) -> None:
+        stream = (node, item.stream)
+        silent = node in self._context.liveness.silent
+        sound = []
+        for operation in item.operations:
+            try:
+                check_forwarded(operation, item.shard, self._context.router)
+                if silent and operation.kind == Kind.WATCH:
+                    raise silent_gateway()  # its silence was noticed before, so nothing would end this watch
+            except ClusterError as error:
+                self._context.turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
+            else:
+                if not operation.stays or node in self._context.connected:
+                    sound.append(operation)  # the gateway opens a watch again when the connection is back
+        if sound and sound[0].kind == Kind.CONTROL:
+            sound = self._control.arrived(stream, sound)
+        if item.traces:
+            self._traces.arrived(stream, item.traces)
+        if sound:
+            self._routes.submit_here(item.shard, stream, sound)
+
+    def _on_answer(self, node: NodeId, item: AnswerItem, now_ms: float) -> None:
+        if self._traces.forwarded:
+            self._traces.returned((self._context.node, item.stream), item.replies)
+        self._streams.answered(item.stream, node, item.deltas, item.replies, now_ms)
+
+    def _on_grant(self, node: NodeId, item: GrantItem, now_ms: float) -> None:
+        self._routes.grant_here(item.shard, (node, item.stream), item.watch, item.credit_bytes)
+
+    def _on_close(self, node: NodeId, item: CloseItem, now_ms: float) -> None:
+        self._context.schedule.close_stream(self._context.replicas, (node, item.stream))
+
+    def _on_reset(self, node: NodeId, item: ResetItem, now_ms: float) -> None:
+        """A peer's answers to this node's streams may be lost. The peer has closed its own watches here."""
+        self._streams.node_lost(node, now_ms)
+        self._context.schedule.close_node(self._context.replicas, node)
+
+    def _on_bundle_request(self, node: NodeId, item: BundleRequest, now_ms: float) -> None:
+        bundle = self._bundles.get(item.code_hash)
+        self._context.turn.send_bulk(node, BundleReply(item.code_hash, bundle or b""))
+
+    def _on_bundle(self, node: NodeId, item: BundleReply, now_ms: float) -> None:
+        if self._bundles.receive(node, item.code_hash, item.bundle, self._context.turn.batch):
+            self._compilations.retry_apply()
+
+
+def check_numbers(numbers: Sequence[int], highest: int = NUMBER_MAX) -> None:
+    if numbers and (min(numbers) < 0 or max(numbers) > highest):
+        raise InvalidRequest(f"these numbers of a message are 0 to {highest}")
+
+
+def check_message(item: RaftItem) -> None:
+    """Check the numbers of a Raft message. Raft itself checks everything else."""
+    message = item.message
+    if isinstance(message, AppendEntries):
+        numbers: list[int] = [message.term, message.previous_index, message.previous_term, message.commit]
+        for run in message.runs:
+            numbers += run.first_index, run.term
+        check_numbers(numbers)
+    elif isinstance(message, SnapshotOffer):
+        check_numbers([message.term, message.meta.index, message.meta.term])
+        if message.meta.term > message.term:
+            raise InvalidRequest("a snapshot is of its leader's term or an earlier one")
+    else:
+        check_numbers(astuple(message))  # the others have only numbers and flags
+
+
+def check_halt(item: HaltQuery) -> None:
+    """Check which command is meant."""
+    check_numbers([item.index, item.term, item.offset])
+    check_space(item.space)
+    check_key(item.key)
+
+
+def check_abort(item: AbortQuery) -> None:
+    """Check which command is meant, and the cause that a promise stores."""
+    check_halt(item.command)
+    cause = item.cause
+    if cause.limit not in BudgetExceeded.ABORTS or max(len(cause.where), len(cause.source)) > TEXT_CHARACTERS_MAX:
+        raise InvalidRequest("that is no cause of an abort")
+
+
+def check_hold(item: HoldRequest | HoldReply) -> None:
+    """Check the promise that is asked for, or given."""
+    hold = item.hold
+    if hold is None:
+        return
+    check_space(hold.space)
+    check_key(hold.key)
+    check_numbers([hold.until_ms])
+    if not is_blob_hash(hold.hash) or not BLOB_BYTES_MAX < hold.size <= FILE_BYTES_MAX:
+        raise InvalidRequest("a large file has a hash, and a size within bounds")
+
+
+def check_file(item: FileArchived) -> None:
+    """Check which file is meant."""
+    if not is_blob_hash(item.hash):
+        raise InvalidRequest("there is no such large file")
+
+
+def check_part(item: PartRequest | PartReply) -> None:
+    """Check which part is meant."""
+    if not is_blob_hash(item.hash) or not 0 <= item.number < part_count(FILE_BYTES_MAX):
+        raise InvalidRequest("there is no such part of a large file")
+
+
+def check_replica(item: AbsentItem | InquiryItem | InviteItem | LostItem | RemovedItem) -> None:
+    if not 0 < item.replica <= NUMBER_MAX:
+        raise InvalidRequest(f"ids of replicas are 1 to {NUMBER_MAX}")
+
+
+def check_removed(item: RemovedItem) -> None:
+    check_replica(item)
+    check_numbers([item.index, item.term])
+
+
+def check_placed(item: InviteItem | LostItem) -> None:
+    """Check whether there can be such a shard. Its replicas must be left out. The system shard owns no interval."""
+    check_replica(item)
+    shard = item.shard
+    check_numbers([shard.epoch, shard.configured, item.term])
+    if shard.shard == SYSTEM_SHARD:
+        possible = shard.start == shard.end == 0
+    else:
+        possible = 0 < shard.shard <= SHARD_ID_MAX and 0 <= shard.start < shard.end <= HASH_SPACE
+    if not possible or shard.replicas:
+        raise InvalidRequest(f"there is no shard like {shard}")
+
+
+def check_orders(item: OrderItem) -> None:
+    check_numbers([item.term, item.version, *[order.shard for order in item.orders]])
+
+
+def check_report(item: ReportItem) -> None:
+    numbers: list[int] = [item.base, item.version, *item.lost, *[for_ms for _, for_ms in item.unheard]]
+    for state in item.led:
+        numbers += [state.shard, state.term, state.index, state.highest, state.last_index, *state.lags]
+        weight = state.weight
+        if weight is not None:
+            numbers += [weight.end, weight.documents, weight.bytes, weight.load_permille]
+            if not (0 <= weight.at < HASH_SPACE and 0 <= weight.load_at < HASH_SPACE):
+                raise InvalidRequest("a shard is halved at a key hash")
+        if len(state.lags) != len(state.places):
+            raise InvalidRequest("each member of a shard lacks a number of entries")
+    check_numbers(numbers)
+
+
+def check_forwarded(operation: Operation, shard: int, router: Router) -> None:
+    """Check whether a gateway of this cluster could have sent this to `shard`. Raises StaleRoute if its map may be older."""
+    if operation.kind not in _KINDS:
+        raise InvalidRequest(f"there is no operation of kind {operation.kind}")
+    check_space(operation.space)
+    if max(operation.sequence, operation.acked_through, operation.epoch, operation.index) > NUMBER_MAX:
+        raise InvalidRequest(f"numbers of an operation are at most {NUMBER_MAX}")
+    if operation.kind in (Kind.LIST, Kind.QUERY, Kind.CONTROL, Kind.WORK):
+        return  # for a whole shard, not for a document
+    check_key(operation.key)
+    if router.shard_of(operation.space, operation.key) != shard:
+        raise StaleRoute(
+            f"{operation.space}/{operation.key} is not of shard {shard}",
+            shard_map_version=router.map.version,
+            split=router.early_split_of(ShardId(shard)),
+        )
+
+
+def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
+    """Check numbers, and whether the documents are in the shard."""
+    documents: list[tuple[str, str, int]] = []  # with their epochs
+    numbers: list[int] = []
+    if isinstance(item, CompareRequest):
+        documents = [(mark.space, mark.key, mark.epoch) for mark in item.marks]
+        numbers = [item.applied, *[mark.index for mark in item.marks]]
+        if len(documents) > DOCUMENTS_COMPARED_MAX:
+            raise InvalidRequest(f"at most {DOCUMENTS_COMPARED_MAX} documents are compared at a time")
+    elif isinstance(item, EvidenceRequest):
+        documents = [(item.space, item.key, item.epoch)]
+        numbers = [item.settled, item.first]
+    elif isinstance(item, VerdictItem):
+        report = item.divergence
+        documents = [(*report.name, report.epoch)]
+        numbers = [item.term, report.index, report.log_index, report.found_ms]
+        numbers += [number for first, count, _ in item.history for number in (first, count - 1)]
+        documents += [(*report.name, epoch) for epoch in {report.next_epoch or 0, *(row[0] for row in item.later_history)}]
+        numbers += [number for _, first, count, _ in item.later_history for number in (first, count - 1)]
+        if report.shard != item.shard:
+            raise InvalidRequest("a report is on a document of its shard")
+    elif isinstance(item, HealedItem):
+        documents = [(item.space, item.key, 0)]
+    for space, key, epoch in documents:
+        check_space(space)
+        check_key(key)
+        if router.shard_of(space, key) != item.shard:
+            raise InvalidRequest(f"{space}/{key} is not of shard {item.shard}")
+        if not 0 <= epoch <= EPOCH_MAX:
+            raise InvalidRequest(f"epochs are 0 to {EPOCH_MAX}")
+    check_numbers(numbers)

@@ -1,0 +1,803 @@
+"""The turn of a node: everything that its replicas, streams and peers do, in one order.
+
+    receive -> step ready replicas -> one write batch, one sync in flight -> one frame per peer -> apply -> one list per stream
+
+The pump is pure. Bytes, operations and the time go in; an `Ready` comes out: a write batch, frames and deliveries. Its owner
+is the node, or a simulator. It
+
+    sends the frames (before or after the write), writes the batch, which is visible from then on but not yet durable, delivers
+    answers last, and, while `needs_sync` is true, syncs the disk and reports that with `persisted`.
+
+An acknowledgement depends on a write. So the write is in one output, and the frame with the acknowledgement comes out of a
+later `persisted`: the unsafe order cannot be written by accident.
+
+Reads do not see a batch that is not written. So what was saved between two turns is written before the next one steps
+(`flush`). Within a step, records are saved only after all replicas have stepped, and no document is loaded after an
+eviction.
+
+A turn looks only at replicas that have news, a due timer or committed entries. An idle shard costs nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+
+from cluster.core import node_metadata
+from cluster.core.archiving.archiver import Archiver
+from cluster.core.archiving.lost_code import LostCode
+from cluster.core.background_task import BackgroundTask
+from cluster.core.clients.aggregates import Aggregates
+from cluster.core.clients.balances import Balances
+from cluster.core.clients.control import ControlCalls
+from cluster.core.clients.document_streams import DocumentStreams
+from cluster.core.clients.live_queries import LiveQueries
+from cluster.core.clients.routes import Routes
+from cluster.core.clients.streams import Streams
+from cluster.core.clients.tallies import TallyCoalescer
+from cluster.core.clocks import Clocks
+from cluster.core.cluster_time import ClusterTime
+from cluster.core.config import CoreConfig as CoreConfig
+from cluster.core.containment import Containment
+from cluster.core.context import CoreContext
+from cluster.core.deploy.bundles import BundleFetch
+from cluster.core.deploy.compilations import CompilationExchange
+from cluster.core.deploy.metadata import MetadataSync
+from cluster.core.divergence.detector import DivergenceDetector
+from cluster.core.files.task import FilesTask
+from cluster.core.frames import UnreadableFrames
+from cluster.core.heartbeats import Heartbeats
+from cluster.core.inbox import Inbox
+from cluster.core.lanes import Lane
+from cluster.core.liveness import Fenced, NodeLiveness
+from cluster.core.node_metadata import Aside, Held, HeldShards
+from cluster.core.old_history import HistoryCutter
+from cluster.core.outbox import Outbox, Ready
+from cluster.core.placement.agent import PlacementAgent
+from cluster.core.placement.confchange import ConfigurationChanges
+from cluster.core.replicas.aborts import Aborts
+from cluster.core.replicas.archived_replicas import ArchivedReplicas
+from cluster.core.replicas.aside import CopyShard, ReservesAside
+from cluster.core.replicas.failures import ReplicaFailures
+from cluster.core.replicas.halts import Halts
+from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.housekeeping import Housekeeping
+from cluster.core.replicas.lagging import LaggingReplicas
+from cluster.core.replicas.lifecycle import ReplicaLifecycle
+from cluster.core.replicas.log_retention import LogRetention
+from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.peer_failures import PeerFailures
+from cluster.core.replicas.quorum_recovery import QuorumRecovery
+from cluster.core.replicas.reserves import Reserves
+from cluster.core.replicas.splits import SplitExecutor
+from cluster.core.replicas.survivors import Survivors
+from cluster.core.replicas.unquiesce import Unquiescer
+from cluster.core.schedule import Schedule
+from cluster.core.snapshot.transfers import Transfers
+from cluster.errors import RejectedError
+from cluster.ids import NodeId, ShardId, Term
+from cluster.placement.surveys import Continuation
+from cluster.raft.effects import Loss
+from cluster.raft.events import Persisted
+from cluster.router import Router
+from cluster.session.operations import Operation
+from cluster.shard.messages.divergence import Divergence
+from cluster.shard.messages.ready import CloseItem, ReadyBuilder, ResetItem
+from cluster.shard.model.directory import Directory
+from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import ReadSalvage
+from cluster.storage.refused_heals import RefusedHeal
+
+
+class NodeCore:
+    """Everything that one node runs.
+
+    peers: the cluster's other nodes. held: what is durable about each replica that this node holds or has held. open_held:
+    opens such a replica from what is on disk. blank: this node's disk replaced one that was lost. barred: nodes that were
+    declared lost for good. stores: the data directory behind each peer's name. clock: monotonic milliseconds; it ends slices of
+    work, and is read again when a read that rests on a lease has been computed.
+    """
+
+    def __init__(
+        self,
+        *,
+        node: NodeId,
+        peers: list[NodeId],
+        router: Router,
+        directory: Directory,
+        liveness: NodeLiveness,
+        replicas: dict[ShardId, ShardReplica],
+        held: HeldShards,
+        aside: dict[ShardId, Aside],
+        open_held: Callable[[Held, float], ShardReplica],
+        blank: bool,
+        bundles: BundleFetch,
+        transfers: Transfers,
+        barred: set[NodeId],
+        agreed: list[Continuation],
+        stores: dict[NodeId, bytes],
+        config: CoreConfig,
+        clock: Callable[[], float],
+        entropy: Callable[[int], bytes],
+        cluster_ahead_ms: int,
+        divergence_reports: list[Divergence],
+        refused_heals: Callable[[], list[RefusedHeal]],
+        read_salvage: ReadSalvage,
+        copy_shard: CopyShard,
+        now_ms: float,
+    ) -> None:
+        self.node = node
+        self.replicas = replicas
+        self.peers = peers
+        self.connected: set[NodeId] = set()
+        self.barred = barred
+        self.router = router
+        self.directory = directory
+        self.liveness = liveness
+        self.clocks = Clocks()
+        self.cluster_time = ClusterTime(self.clocks, cluster_ahead_ms)
+        self.garbage_frames = 0
+        self.unreadable: dict[NodeId, UnreadableFrames] = {}
+        """Peers of which frames did not decode: they may run a release that does not go with this one."""
+        self.leader_changes: list[tuple[ShardId, Term, NodeId | None, Loss]] = []
+        """Every change of a shard's leader that this node saw since its owner last emptied this list, and why the one before is
+        gone; for the log.
+        """
+        self._traces = directory.traces
+        self._bundles = bundles
+        self._transfers = transfers
+        self._config = config
+        self._clock = clock
+        self._now_ms = now_ms
+        self._disk_hangs = False
+        """Whether a write takes longer than an election timeout. This node then vouches for none of the groups that it leads.
+        """
+        self._no_room = ""
+        self.short_of_room = False
+        """Whether this node gives back what it can of its disk, because it takes no commands for want of room."""
+        self._unclocked: OrderedDict[ShardId, None] = OrderedDict()
+        """Shards whose timers and leaders are to be checked, because clocks are or were off."""
+        self._turn = ReadyBuilder()
+        self._schedule = Schedule(self.clocks.expect, config.ring_pause_ms, self._work_for)
+        self.containment = Containment()
+
+        context = CoreContext(
+            node=node,
+            replicas=replicas,
+            peers=peers,
+            connected=self.connected,
+            barred=barred,
+            router=router,
+            directory=directory,
+            liveness=liveness,
+            clocks=self.clocks,
+            cluster_time=self.cluster_time,
+            schedule=self._schedule,
+            turn=self._turn,
+            slice=self._slice,
+            replica_changed=self.replica_changed,
+            containment=self.containment,
+            work_for=self._work_for,
+            contain=self._contain,
+        )
+        timeout_ms = config.election_timeout_ms
+
+        # Clients.
+        self._unquiescer = Unquiescer(context)
+        self.routes = Routes(context, self._unquiescer.hasten, timeout_ms, now_ms)
+        self.streams = Streams(context, self.routes)
+        self.control = ControlCalls(self._turn)
+        self._outbox = Outbox(context, self.streams)
+        self.document_streams = DocumentStreams(context, self.streams, self.close_stream)
+
+        # Replicas.
+        self._peer_failures = PeerFailures(context, self.streams, transfers, timeout_ms)
+        self.changes = ConfigurationChanges(context)
+        self.placement = PlacementAgent(context, self.changes, self.streams, self.routes.leader, config.placement)
+        self._held = HeldReplicas(context, held, aside, open_held, transfers, self._outbox, self.document_streams)
+        reserves_aside = ReservesAside(context, self._held, copy_shard, read_salvage)
+        reserves = Reserves(context, self._held, reserves_aside)
+        self._lost_logs = LostLogs(context, self._held, reserves, self.changes, read_salvage, blank=blank)
+        self.lagging = LaggingReplicas(context, transfers)
+        self.halts = Halts(context)
+        self.aborts = Aborts(context)
+        self.failures = ReplicaFailures(context, self._forget_failed)
+        self.divergences = DivergenceDetector(node, self.connected, replicas, divergence_reports)
+        survivors = Survivors(context, self._held, self._lost_logs, reserves_aside, self.divergences.reports, refused_heals)
+        self.recovery = QuorumRecovery(context, self._held, self._lost_logs, reserves_aside, survivors, agreed)
+        self._lifecycle = ReplicaLifecycle(
+            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self._outbox
+        )
+        self.archived_replicas = ArchivedReplicas(context, self._held, self._lifecycle, self.recovery, survivors)
+        self._splits = SplitExecutor(
+            context, self._held, self.routes.locate, self.placement.map_sync.report_split, self.divergences
+        )
+
+        self.archiver = (
+            None if config.archive is None else Archiver(context, config.archive, liveness.generation, bundles.get, entropy)
+        )
+        archive = None if self.archiver is None else self.archiver.history
+        packs = config.archive is not None and config.archive.cold_after_ms > 0
+        history_cutter = HistoryCutter(context, now_ms, archive, packs=packs)
+
+        # What the system shard decided.
+        self._compilations = CompilationExchange(context)
+        self.metadata_sync = MetadataSync(context, self._lifecycle, self._splits, self._compilations)
+
+        # Peers.
+        self._heartbeats = Heartbeats(context, self._outbox, self._peer_failures, self.metadata_sync, stores, config, now_ms)
+        self._files = FilesTask(context, self._held.has_unsettled, config.snapshot_bytes_per_second, now_ms)
+        self.changes.has_files = self._files.catch_up.has_all
+        self._inbox = Inbox(
+            context,
+            identified=self._heartbeats.identified,
+            routes=self.routes,
+            streams=self.streams,
+            control=self.control,
+            lifecycle=self._lifecycle,
+            lost_logs=self._lost_logs,
+            halts=self.halts,
+            aborts=self.aborts,
+            transfers=transfers,
+            divergences=self.divergences,
+            placement=self.placement,
+            metadata_sync=self.metadata_sync,
+            bundles=bundles,
+            compilations=self._compilations,
+            archiver=self.archiver,
+            files=self._files,
+            fail_peer=self._fail_peer,
+        )
+
+        self._housekeeping = Housekeeping(
+            context,
+            transfers,
+            self.divergences,
+            self._lifecycle,
+            reserves,
+            self.halts,
+            self.lagging,
+            LogRetention(context, config.log_kept_ms, lambda: self.short_of_room, now_ms),
+            self.placement,
+            now_ms,
+        )
+        aggregates = Aggregates(context, self.streams)
+        self.live_queries = LiveQueries(context, self.streams, aggregates, self.close_stream)
+        self._parts_before: tuple[BackgroundTask, ...] = (
+            reserves_aside,
+            self._lifecycle,
+            self._peer_failures,
+            self._unquiescer,
+            TallyCoalescer(context, self.streams),
+            Balances(context, self.streams),
+            aggregates,
+            self.live_queries,
+        )
+        """Visited before replicas step, because what they do may give these work."""
+        self._parts_due_ms = now_ms
+        """When a part has something to do, unless they are called before. In the past if it has now."""
+        archiving: tuple[BackgroundTask, ...] = ()
+        if self.archiver is not None:
+            archiving = self.archiver, LostCode(context, self.archiver.downloads, self._take_code)
+        self._parts_after: tuple[BackgroundTask, ...] = (
+            self.streams,
+            self.routes.unreachable_leaders,
+            self._compilations,
+            self._housekeeping,
+            self._files,
+            self.placement,
+            *archiving,
+            history_cutter,
+        )
+        self._parts: tuple[BackgroundTask, ...] = (*self._parts_before, *self._parts_after)
+        for replica in replicas.values():
+            self.cluster_time.raise_to(replica.time_ms, now_ms)
+            self.replica_changed(replica, now_ms)
+
+    # -- input from peers --------------------------------------------------------------------------------------------
+
+    def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> None:
+        """Handle a frame from a peer. An invalid frame is counted and dropped."""
+        self._now_ms = now_ms
+        if node in self.barred:
+            if lane is Lane.LIVENESS:
+                self._outbox.say(node, Fenced(b""))
+            return
+        try:
+            if lane is Lane.LIVENESS:
+                self._heartbeats.on_frame(node, frame, now_ms)
+                if self.liveness.has_news or self._peer_failures.busy:
+                    self._schedule.parts_called = True
+            else:
+                self.garbage_frames += self._inbox.on_frame(node, lane, frame, now_ms)
+        except RejectedError as error:
+            self.garbage_frames += 1
+            total = self.unreadable[node].total if node in self.unreadable else 0
+            self.unreadable[node] = UnreadableFrames(total + 1, now_ms, error.message)
+
+    def on_frame_lost(self, node: NodeId, lane: Lane, now_ms: float) -> None:
+        """The transport did not accept a frame of an output, because the lane of a working connection was full. Nothing may
+        wait for that frame: both sides give up what was in flight on the lane.
+        """
+        self._schedule.parts_called = True
+        self._now_ms = now_ms
+        if lane is Lane.LIVENESS:
+            self.liveness.disconnected(node)
+        elif lane is Lane.BULK:
+            self._transfers.node_lost(node, now_ms, self._turn, self._work_for)
+        else:
+            self._outbox.resets.add(node)
+            self._peer_failures.messages_lost(node, now_ms)
+
+    def _fail_peer(self, node: NodeId, lane: Lane, error: Exception, now_ms: float) -> None:
+        """Reset a lane after an unexpected exception in the work for a peer, or raise the error if it concerns the node."""
+        reporter = self.containment.admit(error)
+        with self.containment.node_wide:
+            reporter.connection_failed(node, error)
+            self.on_frame_lost(node, lane, now_ms)
+
+    def on_connected(self, node: NodeId, now_ms: float) -> None:
+        """Frames can be sent to `node` from now on."""
+        self._schedule.parts_called = True
+        self._now_ms = now_ms
+        self.connected.add(node)
+        self.liveness.connected(node, now_ms)
+        self.directory.files.node_connected()
+        self._transfers.node_connected(node, now_ms)
+        self._turn.send_now(node, ResetItem())
+        self._schedule.moved.update(dict.fromkeys(self.divergences.reconnected(node)))
+        self._heartbeats.due_ms = min(self._heartbeats.due_ms, now_ms)
+
+    def on_disconnected(self, node: NodeId, refused: bool, now_ms: float) -> None:
+        """The connection to a peer broke. refused: so was the attempt to connect again, so its process is gone."""
+        self._schedule.parts_called = True
+        self._now_ms = now_ms
+        self.connected.discard(node)
+        self._outbox.resets.add(node)  # its watches end here, and the lane of answers may still work
+        self._heartbeats.identified.discard(node)
+        self._compilations.disconnected(node)
+        self.directory.files.forget_node(node)
+        self._files.fetcher.disconnected(node, now_ms)
+        self.clocks.forget(node)
+        if self.archiver is not None:
+            self.archiver.disconnected(node)
+        self.liveness.disconnected(node)
+        self._peer_failures.messages_lost(node, now_ms)
+        if refused:
+            self.liveness.gone(node)
+            self._peer_failures.process_gone(node, now_ms)
+        self._transfers.node_lost(node, now_ms, self._turn, self._work_for)
+
+    def stood_still(self, began_ms: float, ended_ms: float) -> None:
+        """The owner could not pass on anything from `began_ms` to `ended_ms`, because one step took that long."""
+        self._schedule.parts_called = True
+        self.liveness.stood_still(began_ms, ended_ms)
+        self.liveness.update_silence_due(self._config.election_timeout_ms)
+
+    def set_room(self, no_room: str, now_ms: float) -> None:
+        """no_room: why the disk of this node takes no entries and snapshots now; empty if it does. Reads and votes go on."""
+        self.directory.files.no_room = no_room
+        if bool(no_room) != bool(self._no_room):
+            self._no_room = no_room
+            self._look_at_all(now_ms)
+
+    def take_entries(self, size: int, now_ms: float) -> None:
+        """While there is no room, take no more than so many bytes of entries until the next call. With 0, only replicas that
+        clients use apply any: what that writes can wait, because the log has it.
+        """
+        before, self._inbox.entries_bytes = self._inbox.entries_bytes, size
+        if size and not before:
+            self._look_at_all(now_ms)
+
+    def on_analysed(self, code_hash: bytes, now_ms: float) -> None:
+        """The loader can compile code that it lacked (see `cluster.core.deploy.analyses`)."""
+        self._schedule.parts_called = True
+        self._now_ms = now_ms
+        self._compilations.analysed(code_hash)
+
+    # -- input from the gateway --------------------------------------------------------------------------------------
+
+    def submit(self, stream: int, operations: list[Operation], now_ms: float) -> None:
+        """Operations of a client stream that ends at this node."""
+        self._now_ms = now_ms
+        self.streams.submit(stream, operations, now_ms)
+
+    def save_records(self, shard: ShardId | None) -> int:
+        """Write the records of all changed documents with the next turn: of one shard, or of all. Returns how many."""
+        replicas = [replica for replica in self.replicas.values() if shard in (None, replica.id)]
+        records = sum(len(replica.cache.unsaved) for replica in replicas)
+        for replica in replicas:
+            with self._work_for(replica):
+                replica.save_all(self._turn)
+        return records
+
+    def close_stream(self, stream: int) -> None:
+        """A client stream ended: every node that may serve a watch of it is told."""
+        self._schedule.parts_called = True
+        for node in sorted(self.streams.close(stream)):
+            if node == self.node:
+                self._schedule.close_stream(self.replicas, (self.node, stream))
+            elif node in self.connected:
+                self._turn.send_now(node, CloseItem(stream))
+
+    # -- the turn ----------------------------------------------------------------------------------------------------
+
+    def flush(self, now_ms: float) -> Ready:
+        """Hand out what was collected since the last output. A turn begins with this if `has_unwritten`."""
+        return self._emit(now_ms)
+
+    def step(self, now_ms: float, wall_ms: int) -> Ready:
+        """Handle everything that arrived or is due: Raft messages, timers, proposals, reads."""
+        self._now_ms = now_ms
+        self.directory.drop_unused()
+        if self.clocks.note(now_ms, wall_ms):
+            self.cluster_time.restore()
+            self._schedule.wall_clock_set(self.replicas)
+        beats = now_ms >= self._heartbeats.due_ms
+        if beats or self._schedule.parts_called or now_ms >= self._ask_parts() or now_ms >= self._housekeeping.due_ms:
+            self._schedule.parts_called = True
+            for part in self._parts_before:
+                part.tick(now_ms)
+        self._schedule.ring(self.replicas, now_ms, wall_ms)
+        if self._schedule.ready:
+            self._step_ready(now_ms, wall_ms)
+        if self._schedule.parts_called:
+            for part in self._parts_after:
+                part.tick(now_ms)
+        if beats or self._turn.round_needed:
+            self._beat(now_ms)
+        return self._emit(now_ms)
+
+    def persisted(self, write: int, now_ms: float) -> Ready:
+        """Every batch up to number `write` is durable: what waited for that may leave."""
+        for shard, term, sequence in self._outbox.synced(write):
+            replica = self.replicas[shard]
+            self._turn.complete = len(self._turn.batch.operations)
+            try:
+                replica.handle(Persisted(term, sequence), now_ms, self._turn)
+            except Exception as error:
+                self._contain(replica, error)
+            if self._traces.logged:
+                self._traces.stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
+            if replica.resting:  # a sync gives only Raft something to do
+                self._schedule.look_at_resting(replica)
+            else:
+                self.replica_changed(replica, now_ms)
+        return self._emit(now_ms)
+
+    def apply(self, now_ms: float) -> Ready:
+        """Apply committed entries, for one slice of time. Answers and deltas come out."""
+        self._splits.tick(now_ms)
+        if self._schedule.to_apply:
+            self._apply_waiting(now_ms)
+        if self.directory.missing:
+            self._bundles.ask(self.directory.missing, sorted(self.connected), now_ms, self._turn)
+        if self.directory.usage.wanting or self.directory.compilations.wanted or self.divergences.compares:
+            self._schedule.parts_called = True
+        return self._emit(now_ms)
+
+    def _apply_waiting(self, now_ms: float) -> None:
+        waiting = list(self._schedule.take_to_apply())
+        if self._no_room and not self._inbox.entries_bytes:
+            waiting = [shard for shard in waiting if self.replicas[shard].is_used]
+        at_ms = self._clock() if waiting else now_ms
+        ends_ms = at_ms + self._config.apply_slice_ms
+        for done, shard in enumerate(waiting, 1):
+            replica = self.replicas[shard]
+            self._schedule.moved[shard] = None
+            ran_before = replica.commands_run
+            self._turn.complete = len(self._turn.batch.operations)
+            try:
+                replica.apply(now_ms, self._turn, lambda: self._clock() >= ends_ms, self._clock)
+            except Exception as error:
+                self._contain(replica, error)
+            if self._traces.shown and not replica.fanout.unfinished:
+                self._traces.told(shard, replica.fanout.documents)
+            self.cluster_time.raise_to(replica.time_ms, now_ms)
+            if replica.sessions_refused_ms:
+                self.cluster_time.sessions_refused(replica.sessions_refused_ms, now_ms)
+            began_ms = at_ms
+            at_ms = self._clock()
+            self.placement.ran(shard, at_ms - began_ms)
+            self.directory.shares.worked(at_ms, at_ms - began_ms, replica.commands_run - ran_before)
+            self.replica_changed(replica, now_ms)
+            if done < len(waiting) and at_ms >= ends_ms:
+                self._schedule.put_back(self._schedule.to_apply, waiting[done:])
+                break
+
+    def _contain(self, replica: ShardReplica, error: Exception) -> None:
+        self.failures.contain(replica, error)
+
+    def _work_for(self, replica: ShardReplica) -> AbstractContextManager[None]:
+        return self.failures.work_for(replica)
+
+    def _forget_failed(self, replica: ShardReplica) -> None:
+        replica.shard = self._held.records[replica.id].shard  # without a split that was not written
+        self.liveness.delist(replica.id)
+        self.divergences.reset(replica)
+        self._held.disconnect(replica.id)
+
+    def _emit(self, now_ms: float) -> Ready:
+        if self.containment.node_wide.error is not None:
+            raise self.containment.node_wide.error
+        if self.failures.failed:
+            self.failures.drop_writes()
+        self._lost_logs.take_down()
+        if self.directory.files.has_news:
+            self.directory.files.has_news = False
+            self._schedule.parts_called = True
+        if self._turn.round_needed:
+            self._heartbeats.due_ms = now_ms
+        self.directory.files.store.written()
+        return self._outbox.emit(now_ms)
+
+    def _slice(self, slice_ms: float | None = None) -> Callable[[], bool]:
+        """See PumpContext."""
+        ends_ms = self._clock() + (self._config.apply_slice_ms if slice_ms is None else slice_ms)
+        return lambda: self._clock() >= ends_ms
+
+    def _step_ready(self, now_ms: float, wall_ms: int) -> None:
+        """Step the replicas that have news, for one slice of time. A node that stepped thousands at once would not answer
+        heartbeats meanwhile, and its peers would take it for dead.
+        """
+        ready = list(self._schedule.take_ready())
+        expired = self._slice(self._config.step_slice_ms)
+        for done, shard in enumerate(ready, 1):
+            replica = self.replicas[shard]
+            self._turn.complete = len(self._turn.batch.operations)
+            try:
+                replica.step(now_ms, self.clocks.stamp(replica, wall_ms), self._turn)
+            except Exception as error:
+                self._contain(replica, error)
+            self.replica_changed(replica, now_ms)
+            if done < len(ready) and expired():
+                self._schedule.put_back(self._schedule.ready, ready[done:])
+                break
+
+    def replica_changed(self, replica: ShardReplica, now_ms: float) -> None:
+        """Update what depends on a replica's state. Called after each event that the replica handled."""
+        if replica.interval_changed:
+            with self.containment.node_wide:
+                self._lifecycle.reshaped(replica)
+            replica.resting = False
+        self._turn.complete = len(self._turn.batch.operations)
+        try:
+            self._look_at(replica, now_ms)
+        except Exception as error:
+            self._contain(replica, error)
+        self._turn.complete = len(self._turn.batch.operations)  # the caller may be working for another replica
+
+    def _look_at(self, replica: ShardReplica, now_ms: float) -> None:
+        at_rest = replica.at_rest and replica.id not in self._lifecycle.absent
+        if at_rest and replica.resting:
+            self._schedule.look_at_resting(replica)
+            if self.archiver is not None:
+                with self.containment.node_wide:
+                    self.archiver.look_at(replica, now_ms)
+            return
+        self._schedule.parts_called = True
+        replica.resting = at_rest
+        self.failures.look_at(replica)
+        if replica.health.no_room != self._no_room:
+            replica.set_room(self._no_room)
+        if (replica.split_staging is not None or replica.stored.leaving is not None) and not replica.health.failed:
+            self._splits.look_at(replica)
+        if replica.health.log_lost:
+            self._lost_logs.found[replica.id] = replica.health.log_lost
+            return
+        if replica.cache.parked or self.aborts.inquiries:
+            self.aborts.look_at(replica, now_ms)
+        if replica.leads and not replica.health.may_lead:
+            self.halts.advance(replica, now_ms)
+            if not replica.may_campaign:
+                replica.hand_over(now_ms, self._turn, self.clocks.worse(replica))
+        self.document_streams.look_at(replica, now_ms)
+        if replica.needs_step:
+            self._schedule.ready[replica.id] = None
+        self._schedule.look_at(replica)
+        if replica.health.damaged != replica.stored.damaged:
+            replica.stored.note_damage(replica.health.damaged, self._turn.batch)
+        self.liveness.note_term(replica.id, replica.raft.term)
+        if replica.leads and not self._disk_hangs and replica.may_campaign:
+            self.liveness.lead(replica.id, replica.raft.term)
+        else:
+            self.liveness.delist(replica.id)
+        leader = self.node if replica.leads else replica.leader_node
+        if leader != replica.announced_leader:
+            replica.announced_leader = leader
+            with self.containment.node_wide:
+                self._leader_changed(replica, leader, now_ms)
+        if replica.id in self._lifecycle.absent:
+            self._lifecycle.invite(replica)
+        if self.archiver is not None:
+            with self.containment.node_wide:
+                self.archiver.look_at(replica, now_ms)
+        if replica.snapshots_wanted:
+            self._transfers.start(replica, now_ms, self._turn)
+
+    def install_code(self, part: bytes, earlier: Sequence[bytes]) -> None:
+        """Store code that a recovery sends: see `BundleFetch.install`."""
+        self._bundles.install(part, earlier, self._turn.batch)
+        self._compilations.retry_apply()
+
+    def _take_code(self, code_hash: bytes, bundle: bytes) -> None:
+        if self._bundles.receive(self.node, code_hash, bundle, self._turn.batch):
+            self._compilations.retry_apply()
+
+    def _look_at_all(self, now_ms: float) -> None:
+        """Something changed that concerns every replica."""
+        self._schedule.parts_called = True
+        for replica in self.replicas.values():
+            replica.resting = False
+            self.replica_changed(replica, now_ms)
+
+    def _leader_changed(self, replica: ShardReplica, leader: NodeId | None, now_ms: float) -> None:
+        self.leader_changes.append((replica.id, replica.raft.term, leader, replica.raft.loss))
+        replica.note_leader()
+        self.placement.leader_changed(replica.id)
+        self.streams.leader_changed(replica.id, leader, now_ms)
+        if leader == self.node:
+            self._heartbeats.due_ms = min(self._heartbeats.due_ms, self.liveness.list_due_ms(now_ms))
+        if leader is not None:
+            self.divergences.reports.retry_soon()
+
+    def _beat(self, now_ms: float) -> None:
+        """Send one round of heartbeats, and do what is done once a round."""
+        self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
+        disk_hangs = now_ms - self._outbox.waits_since_ms(now_ms) > self._config.election_timeout_ms
+        if disk_hangs != self._disk_hangs:
+            self._disk_hangs = disk_hangs
+            self._look_at_all(now_ms)
+        for node in sorted(self._outbox.resets & self.connected):
+            self._turn.raft_now.setdefault(node, [])
+        self.recovery.reopen(now_ms)
+        self._lost_logs.mend()
+        peers = [peer for peer in self.peers if peer in self.connected and peer not in self.barred]
+        self._lost_logs.announce(peers)
+        self._bundles.collect(peers, now_ms, self._turn)
+        self.liveness.lacks_code = self._bundles.may_get_more(peers)
+        self.directory.seeks_code = self._bundles.may_get_more(self.peers)
+        urgent = self._turn.round_needed or bool(self._schedule.reading)
+        self._outbox.beat(self.liveness.begin_round(peers, now_ms, urgent=urgent))
+        self.liveness.update_silence_due(self._config.election_timeout_ms)
+        ahead_ms = self.cluster_time.to_store()
+        if ahead_ms:
+            node_metadata.remember_cluster_ahead(self._turn.batch, ahead_ms)
+        if self.clocks.concern():
+            self._unclocked.update(dict.fromkeys(self.replicas))
+        if self._unclocked:
+            self._compare_clocks(now_ms)
+
+    def _compare_clocks(self, now_ms: float) -> None:
+        """Check timers and leaders of the next shards, for one slice of time, because clocks are or were off."""
+        expired = self._slice()
+        while self._unclocked:
+            shard, _ = self._unclocked.popitem(last=False)
+            replica = self.replicas.get(shard)
+            if replica is not None:
+                with self._work_for(replica):
+                    self.clocks.resign(replica, self.liveness.acknowledges, now_ms, self._turn)
+                    self._schedule.look_at(replica)
+            if expired():
+                return
+
+    def slow_documents(self, speed: float) -> None:
+        """While the time of documents is ahead of the clocks, let it pass at this speed."""
+        for replica in self.replicas.values():
+            replica.request_tracker.clock.slow_down(speed, self._now_ms)
+        self._unclocked.update(dict.fromkeys(self.replicas))  # alarms ring at other times now
+
+    # -- what the owner asks -----------------------------------------------------------------------------------------
+
+    @property
+    def now_ms(self) -> float:
+        """The time of the newest event."""
+        return self._now_ms
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `step` must be called next, whatever arrives. Housekeeping has no deadline of its own: it waits for these."""
+        return min(
+            self._heartbeats.due_ms,
+            self._schedule.deadline_ms,
+            self.clocks.at_ms(self._schedule.due_ms),
+            self._ask_parts(),
+        )
+
+    @property
+    def busy(self) -> bool:
+        """Whether the next turn has work even if nothing arrives."""
+        return self._schedule.busy or self._ask_parts() == -math.inf
+
+    @property
+    def goes_on(self) -> bool:
+        """Whether replicas have something to do now, without new input."""
+        return self._schedule.busy
+
+    def _ask_parts(self) -> float:
+        """When a part has something to do; in the past if it has now. They are asked only after they were called, but for the
+        archiver, which hears directly of what the store has answered."""
+        if self.archiver is not None:
+            self._schedule.parts_called |= self.archiver.busy or self.archiver.deadline_ms < self._parts_due_ms
+        if self._schedule.parts_called:
+            due_ms = self._splits.deadline_ms
+            for part in self._parts:
+                if part.busy:
+                    return -math.inf
+                if (deadline_ms := part.deadline_ms) < due_ms:  # a call of `min` costs more than most parts do
+                    due_ms = deadline_ms
+            self._parts_due_ms = due_ms
+            self._schedule.parts_called = False
+        return self._parts_due_ms
+
+    def check_parts(self) -> None:
+        """Assert that each part with work was called, after a turn of a test or a simulation."""
+        asked_now = self._schedule.parts_called
+        due_ms = self._ask_parts()
+        if asked_now or due_ms == -math.inf:
+            return
+        for part in self._parts:
+            unseen = part.busy or part.deadline_ms < due_ms
+            assert not unseen, f"{type(part).__name__} has work unseen"
+
+    @property
+    def calls_for_turn(self) -> bool:
+        """Whether what arrived needs a turn before the next deadline. Heartbeats and their answers mostly do not. What a part
+        got does: it may have an earlier deadline now, and the owner reads that only after a turn.
+        """
+        if self._schedule.parts_called:
+            return True
+        waits = self._outbox.liveness or self.liveness.has_news or not self._turn.empty or self.streams.answered_some
+        return bool(waits or self.fenced or self._heartbeats.due_ms <= self._now_ms or self.busy)
+
+    @property
+    def client_streams(self) -> int:
+        """Streams of clients that are open."""
+        return self.streams.clients
+
+    @property
+    def has_unwritten(self) -> bool:
+        """Whether something was saved since the last output. It is not among the unsaved any more, and not on the disk yet."""
+        return bool(self._turn.batch.operations)
+
+    @property
+    def needs_sync(self) -> bool:
+        """Whether something waits for durability."""
+        return self._outbox.needs_sync
+
+    @property
+    def written(self) -> int:
+        """The number of the newest batch that was handed out."""
+        return self._outbox.written
+
+    @property
+    def fenced(self) -> str:
+        """Why this node must stop; empty while it may run."""
+        return self._heartbeats.fenced or self.metadata_sync.fenced
+
+    @property
+    def unanswering(self) -> set[NodeId]:
+        """The peers that have accepted a connection of this node, and have sent no heartbeat since."""
+        return self.connected - self._heartbeats.identified
+
+    @property
+    def lost(self) -> dict[ShardId, Held]:
+        """Shards whose replica here lost its log and is not replaced yet."""
+        return self._held.lost
+
+    @property
+    def bulk_sent_bytes(self) -> int:
+        """How many bytes of snapshots and history left this node."""
+        return self._transfers.sent_bytes
+
+    @property
+    def code_spreads(self) -> bool:
+        """Whether this node, or a peer that answers, still fetches code."""
+        peers = self._heartbeats.lacking_code & self.connected
+        return self.liveness.lacks_code or any(map(self.liveness.acknowledges, peers))
+
+    def bundle(self, code_hash: bytes) -> bytes | None:
+        """The bytes of a bundle, if this node has them."""
+        return self._bundles.get(code_hash)

@@ -1,0 +1,185 @@
+"""Turns everything that one turn collected into one `Ready`: a write batch, one frame per peer and lane, and one list per
+client stream.
+
+Invariant: a message that depends on a write leaves only after that write, and all earlier ones, are durable (trap 5). But a
+turn with an empty batch waits only for syncs that were asked for before, unless it says `sync_needed`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from msgspec import Struct, field
+
+from cluster.core import frames
+from cluster.core.clients.streams import Streams
+from cluster.core.context import CoreContext
+from cluster.core.lanes import Lane
+from cluster.core.liveness import Heartbeat, HeartbeatReply, LivenessMessage
+from cluster.ids import NodeId, ShardId, Term
+from cluster.session.operations import Delta, Reply
+from cluster.shard.messages.divergence import HealedItem
+from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
+from cluster.shard.messages.ready import ITSELF, NOBODY, AnswerItem, RaftItem, RaftLaneItem, ReadyBuilder, ResetItem
+from cluster.storage.engine import Batch
+
+
+class Ready(Struct):
+    """What the owner of the pump has to do: see `cluster.core.node_core`. write: the number of the batch; 0 if there is
+    none."""
+
+    batch: Batch = field(default_factory=Batch)
+    write: int = 0
+    frames: list[tuple[NodeId, Lane, bytes]] = []
+    deliveries: list[tuple[int, list[Reply | Delta]]] = []
+
+
+NOTHING = Ready()
+"""The output of most turns of an idle node. It is shared, because outputs are not changed after they were handed out."""
+
+
+class _Unsynced(Struct):
+    """A batch that was handed out and is not durable yet, with the messages and Raft events that wait for it."""
+
+    write: int
+    at_ms: float
+    persisted: list[tuple[ShardId, Term, int]]
+    items: dict[NodeId, list[RaftLaneItem]]
+    files_kept: list[str]
+
+
+class Outbox:
+    """liveness: messages on the liveness lane that leave with the next output. resets: peers that must be told that answers to
+    them may be lost. written: the number of the newest batch that was handed out.
+    """
+
+    def __init__(self, context: CoreContext, streams: Streams) -> None:
+        self._node = context.node
+        self._turn = context.turn
+        self._streams = streams
+        self._files = context.directory.files
+        self.liveness: dict[NodeId, list[LivenessMessage]] = {}
+        self._acknowledgements: dict[NodeId, HeartbeatReply] = {}
+        """Acknowledgements that leave with the next round of heartbeats, so that idle nodes wake each other half as often."""
+        self.resets: set[NodeId] = set()
+        self.written = 0
+        self._unsynced: deque[_Unsynced] = deque()
+
+    def acknowledge(self, node: NodeId, reply: HeartbeatReply, *, at_once: bool) -> None:
+        """Answer a peer's heartbeat, at once or with the next round. Of several waiting answers, only the last is sent."""
+        if at_once:
+            self._acknowledgements.pop(node, None)
+            self.say(node, reply)
+        else:
+            self._acknowledgements[node] = reply
+
+    def beat(self, beats: list[tuple[NodeId, Heartbeat]]) -> None:
+        """Send a round of heartbeats, and the acknowledgements that waited for it."""
+        for node, beat in beats:
+            self.say(node, beat)
+            waited = self._acknowledgements.pop(node, None)
+            if waited is not None:
+                self.say(node, waited)
+
+    def say(self, node: NodeId, message: LivenessMessage) -> None:
+        """Send a message on the liveness lane with the next output."""
+        self.liveness.setdefault(node, []).append(message)
+
+    @property
+    def needs_sync(self) -> bool:
+        """Whether a message or Raft event waits for the disk."""
+        return bool(self._unsynced)
+
+    def waits_since_ms(self, now_ms: float) -> float:
+        """When the oldest batch was handed out that is not durable yet; `now_ms` if there is none."""
+        return self._unsynced[0].at_ms if self._unsynced else now_ms
+
+    def synced(self, write: int) -> list[tuple[ShardId, Term, int]]:
+        """Every batch up to `write` is durable: release the messages that waited for it. Returns the Raft writes in these
+        batches.
+        """
+        persisted: list[tuple[ShardId, Term, int]] = []
+        while self._unsynced and self._unsynced[0].write <= write:
+            done = self._unsynced.popleft()
+            for node, items in done.items.items():
+                self._turn.raft_now.setdefault(node, []).extend(items)
+            persisted += done.persisted
+            for upload in done.files_kept:
+                self._files.heard(self._node, upload)
+        return persisted
+
+    def forget(self, shard: ShardId) -> None:
+        """A replica was stopped: drop its messages and Raft writes. They must not count for a later replica of the shard."""
+        for persisted in (self._turn.persisted, *[waiting.persisted for waiting in self._unsynced]):
+            persisted[:] = [write for write in persisted if write[0] != shard]
+        lanes = (self._turn.raft_now, self._turn.raft_after_sync, *[waiting.items for waiting in self._unsynced])
+        for items in [items for lane in lanes for items in lane.values()]:
+            items[:] = [item for item in items if not _is_vouched_by(item, shard)]
+
+    def emit(self, now_ms: float) -> Ready:
+        """Hand out everything that was collected."""
+        if self._turn.empty:
+            deliveries = self._streams.deliveries(now_ms)
+            if not (self.liveness or deliveries):
+                return NOTHING
+            output = Ready(deliveries=deliveries)
+            self._emit_liveness(output)
+            return output
+        turn = self._turn.take()
+        output = Ready(turn.batch)
+        if turn.replies or turn.deltas or turn.earlier:
+            self._answer_all(turn, now_ms)
+        if turn.batch.operations or turn.persisted:
+            self.written += 1
+            output.write = self.written
+        if turn.persisted or turn.files_kept or turn.sync_needed or (turn.batch.operations and turn.raft_after_sync):
+            self._unsynced.append(_Unsynced(self.written, now_ms, turn.persisted, turn.raft_after_sync, turn.files_kept))
+        elif turn.raft_after_sync:
+            waiting = self._unsynced[-1].items if self._unsynced else turn.raft_now
+            for node, items in turn.raft_after_sync.items():
+                waiting.setdefault(node, []).extend(items)
+        self._emit_liveness(output)
+        for node, items in turn.raft_now.items():
+            if node in self.resets:
+                # First in the frame: the receiver ends all streams at a reset, and later items may begin new ones.
+                self.resets.discard(node)
+                items.insert(0, ResetItem())
+            for frame in frames.pack_raft(items):
+                output.frames.append((node, Lane.RAFT, frame))
+        for node, bulk in turn.bulk.items():
+            output.frames.extend((node, Lane.BULK, frame) for frame in frames.pack_bulk(bulk))
+        output.deliveries = self._streams.deliveries(now_ms)
+        return output
+
+    def _emit_liveness(self, output: Ready) -> None:
+        if self.liveness:
+            for node, said in self.liveness.items():
+                output.frames.append((node, Lane.LIVENESS, frames.pack_liveness(said)))
+            self.liveness = {}
+
+    def _answer_all(self, turn: ReadyBuilder, now_ms: float) -> None:
+        """Pass on what client streams get: here, or to the nodes where they end."""
+        turn.replies.pop(NOBODY, None)
+        turn.replies.pop(ITSELF, None)
+        for stream, deltas in [each for earlier in turn.earlier for each in earlier.items()]:
+            self._answer(stream, deltas, [], turn, now_ms)
+        for stream, deltas in turn.deltas.items():
+            self._answer(stream, deltas, turn.replies.pop(stream, []), turn, now_ms)
+        for stream, replies in turn.replies.items():
+            self._answer(stream, [], replies, turn, now_ms)
+
+    def _answer(
+        self, stream: tuple[NodeId, int], deltas: list[Delta], replies: list[Reply], turn: ReadyBuilder, now_ms: float
+    ) -> None:
+        node, number = stream
+        if node == self._node:
+            self._streams.answered(number, node, deltas, replies, now_ms)
+        else:
+            turn.send_now(node, AnswerItem(number, deltas, replies))
+
+
+def _is_vouched_by(item: RaftLaneItem, shard: ShardId) -> bool:
+    """Whether a message may promise something about what this node's replica of the shard has written."""
+    if isinstance(item, AbortQuery | AbortReply):
+        return item.command.shard == shard
+    return isinstance(item, RaftItem | HaltQuery | HaltReply | HealedItem) and item.shard == shard

@@ -1,0 +1,85 @@
+"""Carries out the orders of the placement controller for the shards that this node leads.
+
+An order describes a move or transfer that should be in progress. This node takes one step after the other until the order is
+done, until the next list does not contain it, or until the controller has sent no list for a while. A new controller decides
+from what the shards report, not from earlier orders.
+
+Invariant: orders from an older term of the system shard than the newest known one are ignored.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+from cluster.core.placement.confchange import ConfigurationChanges
+from cluster.core.placement.reports import PlacementReporter
+from cluster.errors import ClusterError
+from cluster.ids import ShardId, Term
+from cluster.placement.move import Action
+from cluster.placement.rules import PlacementRules
+from cluster.shard.messages.placement import OrderedMove, OrderedTransfer, OrderItem
+
+ORDERS_LAST_MS = 5_000.0
+"""A list of orders expires unless the controller repeats it within this time."""
+
+STEP_MS = 100.0
+"""Time between two steps of a move."""
+
+NEVER = float("inf")
+
+
+class OrderExecutor:
+    """Takes the steps of ordered moves and transfers through `changes`, like an operator would."""
+
+    def __init__(self, changes: ConfigurationChanges, reporter: PlacementReporter, rules: PlacementRules) -> None:
+        self._changes = changes
+        self._reporter = reporter
+        self._rules = rules
+        self.term = Term(0)
+        self.moves: dict[ShardId, OrderedMove] = {}
+        self._transfers: dict[ShardId, OrderedTransfer] = {}
+        self._end_ms = 0.0
+        self.due_ms = NEVER
+
+    def on_orders(self, item: OrderItem, now_ms: float) -> bool:
+        """Replace the list of orders. False if it is from a controller that has been replaced by a newer one."""
+        if item.term < self.term:
+            return False
+        self.term = item.term
+        self.moves = {order.shard: order for order in item.orders if isinstance(order, OrderedMove)}
+        self._transfers = {order.shard: order for order in item.orders if isinstance(order, OrderedTransfer)}
+        self._end_ms = now_ms + ORDERS_LAST_MS
+        self.due_ms = now_ms if item.orders else NEVER
+        return True
+
+    def tick(self, now_ms: float) -> None:
+        """Take the next step of each order."""
+        if now_ms < self.due_ms:
+            return
+        if now_ms >= self._end_ms:
+            self.moves = {}
+            self._transfers = {}
+        transfers = self._transfers
+        self._transfers = {}
+        for shard, transfer in transfers.items():
+            if not self._changes.held(shard, now_ms):
+                self._transfer(transfer, now_ms)
+        for shard, move in list(self.moves.items()):
+            if not self._changes.held(shard, now_ms):
+                self._move(shard, move, now_ms)
+        self.due_ms = now_ms + STEP_MS if self.moves else NEVER
+
+    def _transfer(self, order: OrderedTransfer, now_ms: float) -> None:
+        with contextlib.suppress(ClusterError):  # the shard is not led here any more, or the next list asks again
+            self._changes.ordered_transfer(order.shard, order.to, self._rules.catch_up_entries, now_ms)
+        self._reporter.watch(order.shard)
+
+    def _move(self, shard: ShardId, order: OrderedMove, now_ms: float) -> None:
+        try:
+            step = self._changes.ordered_move(shard, order.leaving or None, order.joining or None, order.index, now_ms)
+        except ClusterError:
+            del self.moves[shard]  # the controller decides again from the next report
+        else:
+            if step.action is Action.DONE:
+                del self.moves[shard]
+        self._reporter.watch(shard)

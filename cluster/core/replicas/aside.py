@@ -1,0 +1,150 @@
+"""Moves a reserve out of the way of a new replica of its shard, and back if a second recovery needs it.
+
+A node stores one log per shard id. So before it accepts an invitation, it copies the reserve to a key space of its own
+(`keys.aside`), a slice in each turn. One batch then erases the original and records that the copy is the reserve. The way back
+is the same. A node that restarts meanwhile begins the copy again.
+
+Invariant: the records on disk always name one complete copy of the reserve.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+
+from msgspec.structs import replace
+
+from cluster.core import node_metadata
+from cluster.core.context import CoreContext
+from cluster.core.node_metadata import Aside, Phase
+from cluster.core.replicas.held import HeldReplicas
+from cluster.errors import StorageDamaged
+from cluster.ids import LogIndex, ShardId, Term
+from cluster.shard.persistence.snapshot import erase_stored
+from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
+from cluster.storage import keys
+from cluster.storage.engine import Batch
+
+CopyShard = Callable[[ShardId, ShardId], Iterator[Batch]]
+
+
+class ReservesAside:
+    """The reserves of one node that are set aside, or on their way. It must be the first part of a turn: reads see only what
+    is written.
+    """
+
+    def __init__(self, context: CoreContext, held: HeldReplicas, copy: CopyShard, read_salvage: ReadSalvage) -> None:
+        self._replicas = context.replicas
+        self._files = context.directory.files
+        self._liveness = context.liveness
+        self._schedule = context.schedule
+        self._turn = context.turn
+        self._held = held
+        self._copy = copy
+        self._read_salvage = read_salvage
+        self._moving: dict[ShardId, Iterator[Batch] | None] = {
+            shard: None for shard, each in held.aside.items() if each.phase is not Phase.ASIDE
+        }
+        """The remaining slices of each copy; None before the first one."""
+        self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
+        self.busy = bool(self._moving)
+        self.deadline_ms = math.inf
+
+    def set_aside(self, shard: ShardId) -> None:
+        """Begin to move a reserve, in place of any earlier one. It stays usable where it is until the copy is complete."""
+        if shard not in self._moving:
+            self._salvages.pop(shard, None)
+            self._begin(Aside(self._held.reserves[shard], Phase.LEAVING))
+
+    def put_back(self, shard: ShardId) -> None:
+        """Erase what has taken the place of a reserve, and begin to move the reserve back."""
+        if shard in self._moving:
+            return
+        if shard in self._replicas:
+            self._held.remove(shard, Term(0))
+        self._held.erase_reserve(shard)
+        self._liveness.accept(shard)
+        self._begin(replace(self._held.aside[shard], phase=Phase.RETURNING))
+
+    def is_returning(self, shard: ShardId) -> bool:
+        """Whether the keys of a shard have a part of its reserve, so that no replica may be created."""
+        return shard in self._moving and self._held.aside[shard].phase is Phase.RETURNING
+
+    def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
+        """What a recovery can make of the reserve; None unless it is set aside. It must be put back before it is written."""
+        aside = self._held.aside.get(shard)
+        if aside is None or aside.phase is Phase.LEAVING:
+            return None
+        if shard not in self._salvages:
+            self._salvages[shard] = self._read_salvage(keys.aside(shard), aside.reserve.first)
+        return self._salvages[shard]
+
+    def found_unreadable(self, shard: ShardId, why: str) -> None:
+        """Note that a reserve is damaged, so that no recovery continues from it."""
+        self._salvages[shard] = Unsalvageable(why, 0, LogIndex(0))
+
+    def erase(self, shard: ShardId) -> None:
+        """Erase what is set aside of a shard."""
+        erase_stored(keys.aside(shard), self._turn.batch)
+        node_metadata.forget_aside(self._turn.batch, shard)
+        del self._held.aside[shard]
+        self._moving.pop(shard, None)
+        self._salvages.pop(shard, None)
+
+    def tick(self, now_ms: float) -> None:
+        """Copy one slice, unless the disk is full."""
+        for shard in [shard for shard in self._moving if self._is_outdated(shard)]:
+            self.erase(shard)
+        self.busy = bool(self._moving) and not self._files.no_room
+        if self.busy:
+            shard = next(filter(self.is_returning, self._moving), next(iter(self._moving)))  # an operator waits for those
+            try:
+                self._step(shard)
+            except StorageDamaged as error:
+                self._give_up(shard, error.message)
+
+    def _is_outdated(self, shard: ShardId) -> bool:
+        """Whether the original was released or revived during the copy."""
+        aside = self._held.aside[shard]
+        return aside.phase is Phase.LEAVING and self._held.reserves.get(shard) != aside.reserve
+
+    def _step(self, shard: ShardId) -> None:
+        returns = self.is_returning(shard)
+        source, target = (keys.aside(shard), shard) if returns else (shard, keys.aside(shard))
+        slices = self._moving[shard]
+        if slices is None:
+            erase_stored(target, self._turn.batch)
+            slices = self._moving[shard] = self._copy(source, target)
+        if (batch := next(slices, None)) is not None:
+            self._turn.batch.extend(batch)
+        elif returns:
+            reserve, now = self._held.aside[shard].reserve, self._held.records[shard]
+            self._held.save(replace(reserve, highest=now.highest, term=now.term))
+            self._held.erased_at.pop(shard, None)
+            self.erase(shard)
+        else:
+            self._rest(shard)
+
+    def _give_up(self, shard: ShardId, why: str) -> None:
+        """The engine cannot read the reserve. One that was leaving must not keep the shard from getting a second copy."""
+        if self.is_returning(shard):
+            self._rest(shard)
+            self.found_unreadable(shard, why)
+        else:
+            self._held.erase_reserve(shard)
+            self.erase(shard)
+
+    def _rest(self, shard: ShardId) -> None:
+        """Leave the reserve only under the keys that are set aside."""
+        del self._moving[shard]
+        self._held.erase_reserve(shard)
+        self._save(replace(self._held.aside[shard], phase=Phase.ASIDE))
+
+    def _begin(self, aside: Aside) -> None:
+        self._save(aside)
+        self._moving[aside.reserve.shard.shard] = None
+        self._schedule.parts_called = self.busy = True
+
+    def _save(self, aside: Aside) -> None:
+        self._held.aside[aside.reserve.shard.shard] = aside
+        node_metadata.remember_aside(self._turn.batch, aside)

@@ -1,0 +1,111 @@
+"""Looks after the replicas of a node: sends them what they lack, compares their documents, and has them tidy up.
+
+Housekeeping comes about once a second, for the replicas that did something since, and in slices of time. It has no deadline of
+its own, because heartbeats bring turns often enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.core.context import CoreContext
+from cluster.core.divergence.detector import DivergenceDetector
+from cluster.core.placement.agent import PlacementAgent
+from cluster.core.replicas.halts import Halts
+from cluster.core.replicas.lagging import LaggingReplicas
+from cluster.core.replicas.lifecycle import ReplicaLifecycle
+from cluster.core.replicas.log_retention import LogRetention
+from cluster.core.replicas.reserves import Reserves
+from cluster.core.snapshot.transfers import Transfers
+from cluster.raft.events import LivenessChanged
+from cluster.shard.replica import ShardReplica
+
+EVERY_MS = 1_000.0
+
+
+class Housekeeping:
+    """due_ms: when the next housekeeping begins."""
+
+    def __init__(
+        self,
+        context: CoreContext,
+        transfers: Transfers,
+        divergences: DivergenceDetector,
+        lifecycle: ReplicaLifecycle,
+        reserves: Reserves,
+        halts: Halts,
+        lagging: LaggingReplicas,
+        log_retention: LogRetention,
+        placement: PlacementAgent,
+        now_ms: float,
+    ) -> None:
+        self._context = context
+        self._transfers = transfers
+        self._divergences = divergences
+        self._lifecycle = lifecycle
+        self._reserves = reserves
+        self._halts = halts
+        self._lagging = lagging
+        self._log_retention = log_retention
+        self._placement = placement
+        self._now_ms = now_ms
+        self.due_ms = now_ms + EVERY_MS
+
+    @property
+    def busy(self) -> bool:
+        """See Part."""
+        return bool(self._context.schedule.untidy)
+
+    @property
+    def deadline_ms(self) -> float:
+        """See Part."""
+        return min(self._transfers.deadline_ms(self._now_ms), self._divergences.deadline_ms)
+
+    def tick(self, now_ms: float) -> None:
+        """See Part."""
+        self._now_ms = now_ms
+        context = self._context
+        moved = self._transfers.tick(now_ms, context.turn, context.work_for)
+        for replica in moved + self._divergences.tick(now_ms, context.turn, context.work_for):
+            context.replica_changed(replica, now_ms)
+        if now_ms >= self.due_ms:
+            self.due_ms = now_ms + EVERY_MS
+            self._lifecycle.inquire(context.connected)
+            self._reserves.release()
+            self._lagging.look(now_ms)
+            self._log_retention.look(now_ms)
+            context.schedule.begin_housekeeping()
+        if context.schedule.untidy:
+            self._tidy_up(now_ms)
+
+    def _tidy_up(self, now_ms: float) -> None:
+        """Look after the replicas that did something since the last housekeeping, for one slice of time."""
+        context = self._context
+        untidy, expired = context.schedule.untidy, context.slice()
+        while untidy:
+            shard = next(iter(untidy))
+            replica = context.replicas[shard]
+            with context.work_for(replica):
+                if not replica.health.failed and not self._look_after(replica, now_ms, expired):
+                    return
+            del untidy[shard]
+            if self._placement.look_at(replica, now_ms) or replica.needs_housekeeping:
+                context.schedule.moved[shard] = None
+            context.replica_changed(replica, now_ms)
+            if expired():
+                return
+
+    def _look_after(self, replica: ShardReplica, now_ms: float, expired: Callable[[], bool]) -> bool:
+        """The housekeeping of one replica. False if it stopped when `expired()`."""
+        turn = self._context.turn
+        if replica.wants_snapshot and replica.leader_node is None:
+            # It has no election timer, at which others find a sleeping leader again.
+            replica.handle(LivenessChanged(), now_ms, turn)
+        if replica.incomplete:
+            self._transfers.look_after(replica, now_ms, turn)
+        if not replica.health.damaged:
+            if not replica.housekeep(now_ms, turn, expired):
+                return False
+            self._divergences.housekeep(replica, now_ms, turn)
+        self._halts.look_after(replica, now_ms)
+        return True

@@ -1,0 +1,324 @@
+"""This node's part in recovering shards that lost their majority for good. `cluster.placement.recovery` makes the plan.
+
+A node reports what it holds, bars the lost nodes, and makes its replica the only voter of a shard. Before that, the replica can
+get what only the archive has (`cluster.core.replicas.archived_replicas`).
+
+Each node stores by itself which nodes are barred, for the system shard may be among the lost ones. If a barred node comes back,
+every node that it contacts tells it that it was declared lost, and takes nothing else from it; then it stops.
+
+To make a replica the only voter, it is stopped, and its log gets one more entry: a configuration that names only a new id of
+this replica. Then the replica is opened again from disk. The entry, the term and the id are written in one batch, so a crash
+leaves either the old replica or the new one. If a snapshot has just brought records that are ahead of the log, empty entries
+come first: what follows is new to every document. No replay can reproduce that state, so the archive gets a gap there.
+
+A replica whose log is lost, or a reserve, can be the source too. It is revived first, under an id that no configuration names.
+A reserve that is set aside is put back before that.
+
+Invariant: no earlier replica has the new id, and this node takes no message to an older one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+import msgspec
+
+from cluster.core import node_metadata
+from cluster.core.context import CoreContext
+from cluster.core.replicas.aside import ReservesAside
+from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.survivors import Survivors, surviving
+from cluster.errors import (
+    InvalidRequest,
+    NodeAlive,
+    NoReplica,
+    NothingSurvives,
+    QuorumStands,
+    StaleConfiguration,
+    StorageDamaged,
+)
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.recovery_sources import IDS_SKIPPED, has_quorum
+from cluster.placement.surveys import Ceilings, Continuation, ShardStart, Survey
+from cluster.raft.configuration import encode, highest_of, single_survivor
+from cluster.raft.effects import Persist
+from cluster.raft.messages import Configuration, HardState, Run
+from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
+from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import Salvage
+from cluster.shardmap.map import Split
+
+NOBODY = ReplicaId(0)
+
+
+class QuorumRecovery:
+    """Reports, bars and recovers, as an operator's recovery plan asks this node to. agreed: see `Survey`."""
+
+    def __init__(
+        self,
+        context: CoreContext,
+        held: HeldReplicas,
+        lost_logs: LostLogs,
+        aside: ReservesAside,
+        survivors: Survivors,
+        agreed: Sequence[Continuation],
+    ) -> None:
+        self._node = context.node
+        self._peers = context.peers
+        self._connected = context.connected
+        self._barred = context.barred
+        self._replicas = context.replicas
+        self._router = context.router
+        self._directory = context.directory
+        self._liveness = context.liveness
+        self._turn = context.turn
+        self._replica_changed = context.replica_changed
+        self._held = held
+        self._lost_logs = lost_logs
+        self._aside = aside
+        self._survivors = survivors
+        self._agreed = {each.shard: each for each in agreed}
+
+    @property
+    def opens_shards(self) -> bool:
+        """Whether some replica is stored and does not run yet, so a survey would miss it. A split leaves one for a turn."""
+        closed = self._held.records.keys() - self._replicas.keys() - self._held.reopening.keys()
+        return any(self._held.records[shard].replica for shard in closed)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether every stored replica either runs or stays down. A survey has to wait for that."""
+        return not (self.opens_shards or self._held.reopening or self._lost_logs.unexamined)
+
+    @property
+    def reserved(self) -> list[ShardId]:
+        """The shards of which this node keeps a reserve."""
+        return sorted({each.shard for each in self._held.reserved})
+
+    def survey(self, lost: frozenset[NodeId]) -> Survey:
+        """Report the replicas of this node, and what it knows of the nodes that an operator calls lost. Raises
+        StaleConfiguration while a replica is about to be opened.
+        """
+        shard_map = self._router.map
+        placed = {place.node for shard in shard_map.shards for place in shard.replicas}
+        decided = self._directory.metadata
+        registered = {each.node: each for each in decided.nodes}
+        removed = {node for node, known in registered.items() if not known.belongs}
+        return Survey(
+            self._node,
+            self._heard(lost),
+            frozenset(self._barred),
+            lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
+            self._survivors.surveyed(),
+            shard_map.version,
+            {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
+            frozenset(removed.union(*[each.lost for each in decided.recoveries])),
+            LogIndex([0, *[row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard]][-1]),
+            self._starts(),
+            self._ceilings(),
+            frozenset(self._peers),
+            tuple(self._agreed.values()),
+        )
+
+    def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
+        """See `Survivors.verify`."""
+        return self._survivors.verify(shard, after, now_ms)
+
+    def _heard(self, nodes: frozenset[NodeId]) -> frozenset[NodeId]:
+        return frozenset(node for node in nodes if node in self._connected and node not in self._liveness.silent)
+
+    def _ceilings(self) -> Ceilings:
+        records, rafts = self._held.records.values(), [replica.raft for replica in self._replicas.values()]
+        ids = [self._router.map.state.next_replica - 1, *[each.highest for each in records]]
+        ids += [highest_of(raft.configuration) for raft in rafts]
+        terms = [each.term for each in records] + [raft.term for raft in rafts]
+        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), self._directory.metadata.version)
+
+    def _starts(self) -> tuple[ShardStart, ...]:
+        decided = self._directory.metadata.shard_map
+        reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
+        starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
+        known = [*self._router.map.shards, *self._held.reserved, *[record.shard for record in self._held.lost.values()]]
+        known += [replica.shard for replica in self._replicas.values()]
+        starts |= {shard.shard: shard.start for shard in known} | reported
+        return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
+
+    def bar(self, nodes: frozenset[NodeId], continuations: Sequence[Continuation] = ()) -> None:
+        """Take nothing from these nodes, from now on and for ever, so that shards can continue as the plan says.
+
+        Raises one of these, and changes nothing: NodeAlive if this node hears one of the nodes; StaleConfiguration if it has
+        more than the plan keeps.
+        """
+        heard = self._heard(nodes - self._barred)
+        if heard:
+            node = min(heard)
+            raise NodeAlive(f"{node} is not lost: {self._node} hears it", node=node)
+        if self._node in nodes:
+            raise NodeAlive(f"{self._node} is not lost: it answers", node=self._node)
+        self._survivors.check_covered(continuations)
+        agreed = (self._agreed if nodes <= self._barred else {}) | {each.shard: each for each in continuations}
+        if agreed != self._agreed:
+            self._agreed = agreed
+            node_metadata.remember_agreed(self._turn.batch, list(agreed.values()))
+        for node in sorted(nodes - self._barred):
+            self._barred.add(node)
+            node_metadata.remember_barred(self._turn.batch, node)
+
+    def lost_members(self, replica: ShardReplica, vacated: Collection[NodeId], now_ms: float) -> list[ReplicaId]:
+        """The members that are on barred or vacated nodes, or have lost their logs. Raises QuorumStands if the others are a
+        majority. A replica without a configuration cannot tell.
+        """
+        return self._lost_of(replica.id, replica.raft.configuration, replica.replica, vacated, now_ms)
+
+    def _lost_of(
+        self, shard: ShardId, now: Configuration, own: ReplicaId, vacated: Collection[NodeId], now_ms: float
+    ) -> list[ReplicaId]:
+        gone = [
+            each
+            for each, node in now.places
+            if node in self._barred or node in vacated or self._lost_logs.has_lost(node, shard, each, now_ms)
+        ]
+        gone += [each for each, node in now.places if node == self._node and each != own]
+        there, nodes = frozenset(node for each, node in now.places if each not in gone), dict(now.places)
+        voters, outgoing = ([nodes[each] for each in half] for half in (now.voters, now.outgoing))
+        is_alone = voters == [self._node] and not outgoing  # it can lose its majority although no node is lost
+        if not (self._barred or is_alone) or (voters and has_quorum(there, voters, outgoing)):
+            raise QuorumStands(f"shard {shard} has a majority without those who are lost", shard=shard)
+        return gone
+
+    def put_back(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> None:
+        """If the best copy here is a reserve that is set aside, begin to put it in the place of the unfinished replica.
+        Raises QuorumStands and StaleConfiguration.
+        """
+        salvage = self._aside.salvage(shard)
+        if isinstance(salvage, Salvage) and self._survivors.prefers_aside(shard):
+            self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
+            self._aside.put_back(shard)
+            self._lost_logs.forget_salvage(shard)
+
+    def is_putting_back(self, shard: ShardId) -> bool:
+        """Whether `revive` has to wait for `put_back`."""
+        return self._aside.is_returning(shard)
+
+    def revive(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
+        """If the replica here is lost or a reserve, and can be salvaged, have it opened. Returns whether that is so.
+
+        Its id is above those that the lost nodes may have given out, and below that of the recovered replica. Raises
+        QuorumStands.
+        """
+        salvage = self._lost_logs.salvage(shard)
+        if not isinstance(salvage, Salvage) or not salvage.last_index:
+            return False
+        record = self._held.records[shard]
+        replica = ReplicaId(max(record.highest, highest_of(salvage.configuration)) + IDS_SKIPPED // 2)
+        self._lost_of(shard, salvage.configuration, replica, vacated, now_ms)
+        salvage.write(self._turn.batch)
+        self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False))
+        self._held.open_again(shard)
+        return True
+
+    def is_needed(self, shard: ShardId) -> bool:
+        """Whether only a recovery can replace the lost replica of this shard."""
+        return self._lost_logs.needs_recovery(shard)
+
+    def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
+        """The lost nodes of a recovery that still has to make this node the voter of some shard; empty if there is none."""
+        decided = self._directory.metadata
+        records = self._held.records
+        rows = {
+            row.shard: (row, each.lost)
+            for each in decided.recoveries
+            for row in each.shards
+            # If the recovered system shard has forgotten a split, the next plan leaves the child's range with its parent.
+            if each is decided.recoveries[-1] or row.shard in records or self._router.map.get(row.shard) is not None
+        }
+        lost = {
+            node
+            for shard, (row, nodes) in rows.items()
+            if row.source == self._node
+            and (shard not in records or records[shard].highest < row.replica)
+            and not has_leader(shard)
+            for node in nodes
+        }
+        for shard, replica in self._replicas.items() if self._barred else ():
+            now = surviving(replica)
+            voters = frozenset((*now.voters, *now.outgoing))
+            if not has_quorum(voters - self._barred, now.voters, now.outgoing) and not has_leader(shard):
+                lost |= voters & self._barred
+        return frozenset(lost)
+
+    def recover(self, order: ShardRecovery, now_ms: float) -> None:
+        """Make this node's replica the only voter of its shard. Repeating the order changes nothing.
+
+        Raises one of these, and changes nothing: NoReplica; QuorumStands if the shard has a majority without the barred nodes;
+        NothingSurvives if the replica could not serve; StaleConfiguration if its log does not end where the order says.
+        """
+        record = self._held.records.get(order.shard)
+        if record is not None and record.replica == order.replica:
+            return
+        replica = self._replicas.get(order.shard)
+        if replica is None or record is None:
+            raise NoReplica(f"node {self._node} has no replica of shard {order.shard}")
+        self.lost_members(replica, order.vacated, now_ms)
+        now = surviving(replica)
+        if now.unwell and not now.halted_at:
+            raise NothingSurvives(f"this replica of shard {order.shard} could not serve: {now.unwell}", shards=order.shard)
+        if (now.last_term, now.last_index) != (order.last_term, order.last_index):
+            raise StaleConfiguration(
+                f"the log of shard {order.shard} ends at {now.last_index} now, not at {order.last_index}: plan again",
+                index=now.last_index,
+            )
+        if order.replica <= now.highest or order.term <= now.term:
+            raise InvalidRequest("a shard goes on under a new id and in a later term")
+        replica.raft.configuration.lineage.check_next(order.line)
+        replica.stored.give_up(self._turn)  # a snapshot that a lost leader was sending has entries that are gone
+        self._write(replica, order)
+        self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))
+        self._held.open_again(order.shard)
+        self._liveness.floor_term(order.shard, order.term)
+
+    def _write(self, replica: ShardReplica, order: ShardRecovery) -> None:
+        """Stop the replica, and append the configuration that makes its new id the only voter, in the order's term. A split
+        follows for each cession.
+        """
+        raft = replica.raft
+        log = replica.log
+        first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
+        configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.line)
+        configuration = msgspec.structs.replace(configuration, inherited=_inherited(replica))
+        replica.checkpoint(self._turn)  # if an applied entry turns out to be damaged, it is not needed
+        self._held.stop(order.shard)
+        configured = (*[at for at in log.hard_state.configured if at < index], index)
+        splits = _cessions(order, configuration, replica.cache.interval[1])
+        run = Run(first, order.term, [b""] * (index - first) + [encode(configuration), *splits])
+        log.persist(self._turn.batch, Persist(order.term, 0, HardState(order.term, NOBODY, configured), None, [run], None))
+
+    def reopen(self, now_ms: float) -> None:
+        """Open the stopped replicas whose changes were handed out. Called at every heartbeat."""
+        for shard in self._held.take_reopening():
+            try:
+                replica = self._held.open(self._held.records[shard], now_ms)
+            except StorageDamaged as error:
+                self._lost_logs.failed_to_open(shard, error.message)
+            else:
+                self._replicas[shard] = replica
+                self._replica_changed(replica, now_ms)
+
+
+def _inherited(replica: ShardReplica) -> LogIndex:
+    """`Configuration.inherited` for the line that begins after this log. Its uncommitted entries may not be the parent's."""
+    raft = replica.raft
+    if replica.stored.ahead_of_log:
+        return LogIndex(0)
+    has_earlier_fork = raft.snapshot.index < raft.configuration.lineage.fork
+    return raft.configuration.inherited if has_earlier_fork else raft.commit_index
+
+
+def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> Iterator[bytes]:
+    """The entries with which a survivor gives up what it has beyond its range. A split without voters creates no replica."""
+    for each in order.cessions:
+        first = configuration if each.creates else Configuration(())
+        yield encode_split(SplitEntry(SEMANTICS_MIN, Split(order.shard, each.at, each.child), end, first))
+        end = each.at

@@ -1,0 +1,48 @@
+"""Protects the replicas of a node that a recovery has neither surveyed nor declared lost.
+
+A recovery accounts for every node that a survivor knows. But if the survivors missed the join of a node, they cannot know that
+it has newer replicas. The recovered shards would replace those like any outdated ones, and no operator has agreed to that.
+
+So such a node stops when it learns of the recovery, and keeps its data. It knows that it was not surveyed because every
+surveyed node bars the lost nodes before the recovery is recorded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.recovery_sources import skips_terms
+from cluster.shard.model.directory import ClusterMetadata
+from cluster.shardmap.recoveries import Recovery
+
+
+def missed_recovery(known: ClusterMetadata, offered: ClusterMetadata, node: NodeId, barred: Set[NodeId]) -> Recovery | None:
+    """A recovery of the system shard that is new to a node, and that has not accounted for it. Only those can lose a join.
+
+    Releases before 0.4 did not survey all nodes, so their recoveries do not count. They leave `next_shard` unset.
+    """
+    if offered.version <= known.version or not offered.next_shard:
+        return None
+    for each in reversed(offered.recoveries):
+        if each.lost and any(row.shard == SYSTEM_SHARD for row in each.shards):
+            is_accounted_for = each in known.recoveries or node in each.lost or not barred.isdisjoint(each.lost)
+            return None if is_accounted_for else each
+    return None
+
+
+def why_stopped(node: NodeId, recovery: Recovery) -> str:
+    """The error message of a node that has missed this recovery."""
+    return (
+        f"the cluster was recovered without {', '.join(recovery.lost)} by nodes that did not know {node}. Its replicas may "
+        f"have acknowledged commands that the cluster lacks: keep its data directory, and run `moot node decommission {node}`"
+    )
+
+
+def follows_unknown_recovery(shard: ShardId, term: Term, own: Term, replica: ReplicaId, known: ClusterMetadata) -> bool:
+    """Whether a term shows a recovery of a shard since this replica's `own` term, of which its node has no record yet.
+    Until the record arrives, `missed_recovery` cannot decide.
+    """
+    return skips_terms(own, term) and not any(
+        row.shard == shard and row.replica > replica for each in known.recoveries for row in each.shards
+    )

@@ -1,0 +1,201 @@
+"""Fetches the history that a snapshot does not contain.
+
+A replica can serve before it has the history. `StoredShard.lacking` stores durably which entries' history is missing. The
+replica asks one peer after the other, the leader first, until a peer that has all of it has sent it. Any peer will do, because
+history is the same on every replica.
+
+Invariant: at most one request per shard and PULLS_MAX per node are open. If no peer can answer, the replica asks all of them
+again after a pause. The pause doubles each time, up to PAUSE_MAX_MS, and begins anew when a peer connects. The replica gives up
+only what is older than history is kept: then the others have deleted it.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from cluster.core.containment import WorkFor
+from cluster.core.snapshot.rate_limit import AdaptiveTimeout
+from cluster.errors import InvalidName
+from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.shard.messages.ready import HistoryChunk, HistoryPull, ReadyBuilder
+from cluster.shard.replica import ShardReplica
+
+_NEVER = float("inf")
+PULLS_MAX = 2
+PAUSE_MAX_MS = 60_000.0
+IN_VAIN_PATIENCES = 32
+"""When the pause has grown to this multiple of `patience_ms`, moves and splits stop waiting for the history."""
+
+
+@dataclass(slots=True)
+class _Search:
+    """The search for one shard's history. In each round, every peer is asked once.
+
+    peer: the peer that was asked; None between two requests. refused: peers that could not answer in this round.
+    pause_ms: the length of the next pause between rounds. due_ms: when it may ask next; infinite while it has asked.
+    """
+
+    replica: ShardReplica
+    patience: AdaptiveTimeout
+    pause_ms: float
+    peer: ReplicaId | None = None
+    refused: frozenset[ReplicaId] = frozenset()
+    due_ms: float = _NEVER
+
+
+class HistoryPuller:
+    """Fetches missing history for the replicas of one node. patience_ms: about an election timeout. keep_ms: how old history
+    gets at least, where it is kept longest.
+    """
+
+    def __init__(self, patience_ms: float, keep_ms: Callable[[], float] = lambda: math.inf) -> None:
+        self._patience_ms = patience_ms
+        self._keep_ms = keep_ms
+        self._searches: dict[ShardId, _Search] = {}
+        self._asking: dict[ShardId, _Search] = {}
+        """Those with an open request."""
+        self._due: list[tuple[float, ShardId]] = []
+        """A heap: when each of the others may ask next. After a node lost its store, there are thousands. Entries with another
+        time than that of the search are outdated.
+        """
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` has something to do."""
+        due_ms = min([search.patience.ends_ms for search in self._asking.values()]) if self._asking else _NEVER
+        return min(due_ms, self._due[0][0]) if self._due and len(self._asking) < PULLS_MAX else due_ms
+
+    def look_after(self, replica: ShardReplica, now_ms: float) -> None:
+        """Start to fetch a replica's history if some is missing. Called at housekeeping and after a snapshot."""
+        if replica.stored.lacking is not None and replica.id not in self._searches:
+            patience = AdaptiveTimeout(self._patience_ms, self._patience_ms * 4)
+            self._searches[replica.id] = search = _Search(replica, patience, self._patience_ms)
+            self._hope(search)
+            self._plan(search, now_ms)
+
+    def _hope(self, search: _Search) -> None:
+        """The history is on its way, so the pauses begin anew."""
+        search.pause_ms = self._patience_ms
+        search.replica.stored.asked_in_vain = False
+
+    def _plan(self, search: _Search, due_ms: float) -> None:
+        search.due_ms = due_ms
+        heapq.heappush(self._due, (due_ms, search.replica.id))
+
+    def node_connected(self, node: NodeId, now_ms: float) -> None:
+        """A node is back. It may have the only copy, so it is asked before a move may take its replica."""
+        for search in self._searches.values():
+            if search.replica.members.replica_on(node) is not None:
+                self._hope(search)
+                if now_ms < search.due_ms < _NEVER:
+                    self._plan(search, now_ms)
+
+    def node_lost(self, node: NodeId, now_ms: float) -> None:
+        """The connection to a node is lost: its replicas will not answer."""
+        for search in list(self._asking.values()):
+            if search.peer is not None and search.replica.members.node_of(search.peer) == node:
+                self._refused(search, now_ms)
+
+    def forget(self, shard: ShardId) -> None:
+        """This node's replica of the shard was stopped."""
+        self._searches.pop(shard, None)
+        self._asking.pop(shard, None)
+
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+        """Send the requests that are due."""
+        for search in list(self._asking.values()):
+            if search.patience.ends_ms <= now_ms or search.replica.stored.lacking is None:
+                with work_for(search.replica):
+                    self._refused(search, now_ms)
+        while self._due and self._due[0][0] <= now_ms and len(self._asking) < PULLS_MAX:
+            due_ms, shard = heapq.heappop(self._due)
+            due = self._searches.get(shard)
+            if due is None or due.due_ms != due_ms:
+                continue
+            due.due_ms = _NEVER
+            if due.replica.stored.lacking is None:
+                del self._searches[shard]  # the old shard's replica on this node had it (see `splits.py`)
+            else:
+                with work_for(due.replica):
+                    self._ask_next_peer(due, now_ms, turn)
+
+    def on_chunk(self, replica: ShardReplica, chunk: HistoryChunk, now_ms: float, turn: ReadyBuilder) -> None:
+        """Store a peer's answer, and ask for the next part."""
+        search = self._searches.get(replica.id)
+        lacking = replica.stored.lacking
+        if search is None or lacking is None or search.peer != chunk.sender or lacking.after != chunk.after:
+            return
+        if chunk.later:
+            self._hope(search)
+            if not chunk.refused:
+                return
+        if chunk.last and chunk.last != lacking.last:
+            self._pull(search, now_ms, turn)  # a snapshot was installed since this was asked for: more is lacking now
+            return
+        # A peer that has applied a split lacks the history of documents that left, and the next peer would go on behind them.
+        # If some is lacking here when the split is applied, the new shard fetches it (`cluster.shard.split`).
+        behind_split = 0 < chunk.end < replica.cache.interval[1]
+        if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > lacking.after):
+            self._refused(search, now_ms)
+            return
+        search.patience.answered(now_ms)
+        try:
+            replica.stored.write_history(chunk.rows, chunk.through or lacking.after, turn)
+        except InvalidName:
+            self._refused(search, now_ms)
+            return
+        self._hope(search)
+        if not chunk.ended:
+            self._pull(search, now_ms, turn)
+            return
+        del self._asking[replica.id]
+        if replica.stored.ahead_of_log:
+            search.peer = None  # its answer may come twice
+            self._plan(search, now_ms + self._patience_ms)
+        else:
+            replica.stored.history_complete(turn)
+            del self._searches[replica.id]
+
+    def _ask_next_peer(self, search: _Search, now_ms: float, turn: ReadyBuilder) -> None:
+        """Ask the leader first, then the other peers in order. After the last one, begin a pause."""
+        replica = search.replica
+        others = [member for member, node in replica.raft.configuration.places if node != replica.node]
+        others.sort(key=lambda peer: peer != replica.raft.leader)
+        search.peer = next((peer for peer in others if peer not in search.refused), None)
+        if search.peer is not None:
+            self._asking[replica.id] = search
+            self._pull(search, now_ms, turn)
+            return
+        stored, kept_since_ms = replica.stored, replica.time_at(now_ms, 0.0) - self._keep_ms()
+        if now_ms < stored.inherits_until_ms:
+            self._hope(search)
+        if search.pause_ms == PAUSE_MAX_MS and stored.lacks_only_older(kept_since_ms) and not stored.ahead_of_log:
+            stored.history_complete(turn)
+            del self._searches[replica.id]
+            return
+        search.refused = frozenset()
+        self._plan(search, now_ms + search.pause_ms)
+        search.pause_ms = min(search.pause_ms * 2, PAUSE_MAX_MS)
+        stored.asked_in_vain = search.pause_ms >= min(self._patience_ms * IN_VAIN_PATIENCES, PAUSE_MAX_MS)
+
+    def _pull(self, search: _Search, now_ms: float, turn: ReadyBuilder) -> None:
+        replica = search.replica
+        peer = search.peer
+        lacking = replica.stored.lacking
+        assert lacking is not None, "only what is lacking is asked for"
+        assert peer is not None, "somebody is asked"
+        search.patience.asked(now_ms)
+        node = replica.members.node_of(peer)
+        if node is not None:
+            head = (replica.id, replica.replica, peer)
+            turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, lacking.after))
+
+    def _refused(self, search: _Search, now_ms: float) -> None:
+        assert search.peer is not None, "somebody was asked"
+        search.refused |= {search.peer}
+        search.peer = None
+        del self._asking[search.replica.id]
+        self._plan(search, now_ms)

@@ -1,0 +1,235 @@
+"""Receives snapshots: asks for one chunk after the other, writes them to a new key generation, then switches to it.
+
+Each chunk is written together with the progress of the transfer (`StoredShard.partial`). So an interrupted transfer continues
+from there, with the same leader or another one. This is safe because every record, from any sender, is at the log position of
+the snapshot or later, and replay skips entries that a record already contains. The sender's log only has to reach back to that
+position.
+
+Invariant: each chunk is stored once, in the order of names. The next one is requested only when the last one is durable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from cluster.core.containment import WorkFor
+from cluster.core.snapshot.rate_limit import AdaptiveTimeout
+from cluster.core.snapshot.sender import TRANSFERS_MAX, decode_end
+from cluster.errors import InvalidName
+from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.raft.events import SnapshotInstalled
+from cluster.shard.messages.ready import (
+    ReadyBuilder,
+    SnapshotChunk,
+    SnapshotClose,
+    SnapshotOpening,
+    SnapshotPull,
+    SnapshotRequest,
+)
+from cluster.shard.persistence.snapshot import ShardMetadata
+from cluster.shard.persistence.split_data import NO_HEIR
+from cluster.shard.replica import ShardReplica
+from cluster.shard.split import narrow
+
+_NEVER = float("inf")
+
+REPEATS_MAX = 6
+"""A transfer is given up after this many unanswered requests in a row. It continues when the leader offers it again."""
+
+PATIENCES_MAX = 4
+"""The longest time between two requests, as a multiple of `patience_ms`."""
+
+
+@dataclass(slots=True)
+class _Incoming:
+    """number: the sender's number for this transfer."""
+
+    replica: ShardReplica
+    sender: ReplicaId
+    number: int
+    patience: AdaptiveTimeout
+
+
+class SnapshotReceiver:
+    """Receives the snapshots of one node. installed: how many it has switched to. patience_ms: how long to wait for a chunk
+    before it is requested again; about an election timeout.
+    """
+
+    def __init__(self, patience_ms: float) -> None:
+        self._patience_ms = patience_ms
+        self._incoming: dict[ShardId, _Incoming] = {}
+        self.installed = 0
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` has something to do."""
+        if not self._incoming:
+            return _NEVER
+        return min([incoming.patience.ends_ms for incoming in self._incoming.values()])
+
+    def on_opening(self, replica: ShardReplica, opening: SnapshotOpening, now_ms: float, turn: ReadyBuilder) -> None:
+        """A leader offers a snapshot. Continue an interrupted transfer if the leader's log reaches back far enough; else begin
+        a new one.
+        """
+        under_way = self._incoming.get(replica.id)
+        if under_way is not None and (under_way.sender, under_way.number) == (opening.sender, opening.transfer):
+            return
+        if opening.receiver != replica.replica or opening.term < replica.raft.term or not _may_install(replica):
+            _close(replica, opening.sender, opening.transfer, False, turn)
+            return
+        if not replica.wants_snapshot and opening.point <= replica.raft.commit_index:
+            replica.stored.give_up(turn)
+            self._incoming.pop(replica.id, None)  # a transfer from an earlier leader is not needed either
+            _close(replica, opening.sender, opening.transfer, True, turn)
+            return
+        full = under_way is None and len(self._incoming) >= TRANSFERS_MAX
+        if full or not self._make_ready(replica, opening, turn):
+            _close(replica, opening.sender, opening.transfer, False, turn)
+            return
+        patience = AdaptiveTimeout(self._patience_ms, self._patience_ms * PATIENCES_MAX)
+        incoming = self._incoming[replica.id] = _Incoming(replica, opening.sender, opening.transfer, patience)
+        self._pull(incoming, now_ms, turn)
+
+    def _make_ready(self, replica: ShardReplica, opening: SnapshotOpening, turn: ReadyBuilder) -> bool:
+        """Prepare a key generation for the chunks. False if the snapshot is older than what this replica has applied."""
+        least = replica.snapshot_index_min if replica.wants_snapshot else 0
+        if not 0 <= opening.floor <= opening.point or opening.point < max(least, 1):
+            return False
+        partial = replica.stored.partial
+        if partial is not None:
+            point = min(partial.point, opening.point)
+            if max(least, opening.floor) <= point:
+                replica.stored.lower(point, turn)
+                return True
+        replica.stored.begin(opening.point, turn)
+        return True
+
+    def _pull(self, incoming: _Incoming, now_ms: float, turn: ReadyBuilder, *, again: bool = False) -> None:
+        replica = incoming.replica
+        partial = replica.stored.partial
+        node = replica.members.node_of(incoming.sender)
+        incoming.patience.asked(now_ms, again=again)
+        if node is not None:
+            assert partial is not None, "a generation was begun"
+            head = (replica.id, replica.replica, incoming.sender, incoming.number)
+            turn.send_after_sync(node, SnapshotPull(*head, partial.point, partial.after))
+
+    def on_chunk(self, replica: ShardReplica, chunk: SnapshotChunk, now_ms: float, turn: ReadyBuilder) -> None:
+        """Store a chunk; the last one switches to the new generation."""
+        incoming = self._incoming.get(replica.id)
+        if incoming is None or (incoming.sender, incoming.number) != (chunk.sender, chunk.transfer):
+            _close(replica, chunk.sender, chunk.transfer, False, turn)
+            return
+        partial = replica.stored.partial
+        assert partial is not None, "a generation was begun"
+        if chunk.after != partial.after:
+            return  # a repeated chunk
+        incoming.patience.answered(now_ms)
+        if chunk.term < replica.raft.term or not _may_install(replica):
+            self._finish(replica, chunk, False, turn)
+            return
+        try:
+            replica.stored.write(chunk.records, chunk.through, turn, chunk.interval_end, chunk.doubted)
+        except InvalidName:
+            self._finish(replica, chunk, False, turn)
+            return
+        if chunk.end:
+            done = self._install(replica, chunk, now_ms, turn)
+            if not done:
+                replica.stored.give_up(turn)
+            self._finish(replica, chunk, done, turn)
+        elif chunk.records:
+            self._pull(incoming, now_ms, turn)
+        else:
+            self._finish(replica, chunk, False, turn)  # not a valid chunk
+
+    def _install(self, replica: ShardReplica, chunk: SnapshotChunk, now_ms: float, turn: ReadyBuilder) -> bool:
+        """Switch to the received state. False if it does not fit to this replica any more; then nothing is changed.
+
+        If the replica keeps its log, the log continues after the snapshot. So the snapshot must not be older than what is
+        applied, and its last entry must be known to be committed.
+        """
+        end = decode_end(chunk.end)
+        partial = replica.stored.partial
+        assert partial is not None, "a generation was begun"
+        if end is None or end.meta.index != partial.point:
+            return False
+        resets = replica.raft.needs_snapshot(end.meta)
+        if not resets and not replica.wants_snapshot:
+            replica.stored.give_up(turn)
+            return True
+        if not resets and not replica.snapshot_index_min <= end.meta.index <= replica.raft.commit_index:
+            return False
+        start, ends = replica.cache.interval
+        whole_until = min(end.end, partial.interval_end or end.end)  # an earlier sender may have had a split that this lacks
+        if end.start != start or whole_until < start:
+            return False
+        replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
+        if whole_until < ends:
+            narrow(replica, (start, whole_until), NO_HEIR, turn)
+        if end.doubted or partial.doubted:
+            replica.cache.copied_through = max(replica.cache.copied_through, partial.through)
+        replica.handle(SnapshotInstalled(chunk.sender, end.meta), now_ms, turn)
+        self.installed += 1
+        return True
+
+    def _finish(self, replica: ShardReplica, chunk: SnapshotChunk, done: bool, turn: ReadyBuilder) -> None:
+        del self._incoming[replica.id]
+        _close(replica, chunk.sender, chunk.transfer, done, turn)
+
+    def on_close(self, replica: ShardReplica, close: SnapshotClose) -> None:
+        """The sender gave up. The received chunks are kept."""
+        incoming = self._incoming.get(replica.id)
+        if incoming is not None and (incoming.sender, incoming.number) == (close.sender, close.transfer):
+            del self._incoming[replica.id]
+
+    def sender_lost(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:
+        """The connection to a node is lost: end its transfers. The received chunks are kept."""
+        for shard, incoming in list(self._incoming.items()):
+            if replicas[shard].members.node_of(incoming.sender) == node:
+                del self._incoming[shard]
+
+    def forget(self, shard: ShardId) -> None:
+        """This node's replica of the shard was stopped."""
+        self._incoming.pop(shard, None)
+
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+        """Repeat requests that were not answered in time."""
+        if not self._incoming:
+            return
+        for shard, incoming in list(self._incoming.items()):
+            if incoming.patience.ends_ms <= now_ms:
+                if incoming.patience.repeats >= REPEATS_MAX:
+                    del self._incoming[shard]
+                else:
+                    with work_for(incoming.replica):
+                        self._pull(incoming, now_ms, turn, again=True)
+
+    def look_after(self, replica: ShardReplica, turn: ReadyBuilder) -> None:
+        """Ask the leader for a snapshot if a replica wants one. Erase a partial one that is not needed. Called at
+        housekeeping.
+        """
+        if replica.id in self._incoming:
+            return
+        partial = replica.stored.partial
+        leader = replica.leader_node
+        if replica.wants_snapshot:
+            if leader is not None and _may_install(replica):
+                turn.send_bulk(leader, SnapshotRequest(replica.id, replica.replica))
+        elif partial is not None and partial.point <= replica.raft.commit_index:
+            replica.stored.give_up(turn)  # the replica got these entries through its log
+
+
+def _may_install(replica: ShardReplica) -> bool:
+    """Whether the replica can take another state now. A leader's state comes from its own log. A replica whose Raft takes no
+    events would reset only the stored log: Raft would not know of it, and the log might begin in a term that is not durable.
+    Nor can a node whose disk is full.
+    """
+    return not replica.leads and replica.health.may_vote and not replica.health.no_room
+
+
+def _close(replica: ShardReplica, sender: ReplicaId, number: int, done: bool, turn: ReadyBuilder) -> None:
+    node = replica.members.node_of(sender)
+    if node is not None:
+        turn.send_bulk(node, SnapshotClose(replica.id, replica.replica, sender, number, done))

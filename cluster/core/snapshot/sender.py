@@ -1,0 +1,355 @@
+"""Sends snapshots and history. A chunk leaves when the receiver has requested it and the node's rate limit allows it.
+
+During a transfer, the sender's log keeps the entries that the receiver will replay. After an interrupted transfer it keeps them
+for a while, as for a lagging follower, so that the transfer can continue (see `cluster.shard.compaction`).
+
+Invariant: each transfer has at most one chunk in flight, and at most TRANSFERS_MAX run at a time. Only the newest request of
+each replica is kept.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import msgspec
+from msgspec import Struct
+
+from cluster.core.containment import WorkFor
+from cluster.core.snapshot.rate_limit import TokenBucket
+from cluster.decoding import UNDECODABLE
+from cluster.errors import InvalidRequest, StorageDamaged
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.raft import configuration
+from cluster.raft.messages import SnapshotMeta
+from cluster.shard.messages.ready import (
+    HistoryChunk,
+    HistoryPull,
+    ReadyBuilder,
+    SnapshotChunk,
+    SnapshotClose,
+    SnapshotOpening,
+    SnapshotPull,
+)
+from cluster.shard.persistence.snapshot import Lacking
+from cluster.shard.replica import ShardReplica
+from cluster.shard.split import is_unconfirmed
+from cluster.shardmap.hashing import HASH_SPACE
+
+_NEVER = float("inf")
+
+CHUNK_BYTES = 512 * 1024
+"""Size of one chunk. Reading and sending it must not delay a turn, or other frames, for long."""
+
+TRANSFERS_MAX = 2
+"""Snapshots that a node sends at a time, and that it receives at a time. Other replicas wait."""
+
+SILENT_PATIENCES = 10
+"""A receiver that requests nothing for this multiple of `patience_ms` is given up. It is more than a receiver's longest time
+between two requests (see `cluster.core.snapshot.receiver`).
+"""
+
+Place = tuple[ShardId, ReplicaId]
+
+
+class SnapshotEnd(Struct, frozen=True, array_like=True):
+    """The end of a snapshot, sent with its last chunk.
+
+    meta: the log position of the snapshot. now_ms: the shard's time there.
+    doubted: some records may be wrong, so the receiver cannot confirm them when replicas are compared.
+    start, end: the shard's interval when the last record was read. Documents outside of it may be missing from the snapshot,
+        even if the receiver finds commands for them in the log.
+    """
+
+    meta: SnapshotMeta
+    now_ms: int
+    doubted: bool
+    start: int
+    end: int
+
+
+def decode_end(body: bytes) -> SnapshotEnd | None:
+    """Decode and check what a peer sent; None if it is not valid."""
+    try:
+        end = msgspec.msgpack.decode(body, type=SnapshotEnd)
+    except UNDECODABLE:
+        return None
+    try:
+        configuration.check(end.meta.configuration)
+    except InvalidRequest:
+        return None
+    meta = end.meta
+    sound = 0 <= meta.configured <= meta.index and min(meta.index, meta.term) > 0 and end.now_ms >= 0
+    sound = sound and 0 <= end.start <= end.end <= HASH_SPACE
+    return end if sound else None
+
+
+@dataclass(slots=True)
+class _Outgoing:
+    """One transfer to `peer`.
+
+    number: identifies the transfer between the two nodes. point: the log position of the snapshot.
+    heard_ms: when the receiver last requested a chunk. pull: that request, until it is answered. after: where it begins.
+    doubted: whether a document was compared with other replicas when the transfer began, so that its state may be wrong.
+    offered: whether the receiver was told. Before that, all records are saved that lack entries up to the point.
+    """
+
+    replica: ShardReplica
+    peer: ReplicaId
+    number: int
+    point: LogIndex
+    heard_ms: float
+    doubted: bool
+    offered: bool = False
+    pull: SnapshotPull | None = None
+    after: bytes = b""
+
+
+class SnapshotSender:
+    """Sends the snapshots and history of one node.
+
+    patience_ms: about an election timeout. A receiver that requests nothing for SILENT_PATIENCES times as long is given up.
+    responds: whether a node sends heartbeats and answers them.
+    """
+
+    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:
+        self._bucket = bucket
+        self._responds = responds
+        self._chunk_bytes = chunk_bytes
+        self._patience_ms = patience_ms
+        self._silence_ms = patience_ms * SILENT_PATIENCES
+        self._outgoing: dict[Place, _Outgoing] = {}
+        self._waiting: dict[Place, tuple[ShardReplica, bool]] = {}
+        """Transfers for which there is no room yet, and whether their receivers are damaged."""
+        self._history: dict[Place, tuple[ShardReplica, HistoryPull]] = {}
+        self._number = 0
+        self._taken_ms = -_NEVER
+        self._failed: dict[ShardId, ShardReplica] = {}
+
+    def take_failed(self) -> list[ShardReplica]:
+        """The replicas of which a transfer failed since the last call."""
+        if not self._failed:
+            return []
+        failed, self._failed = self._failed, {}
+        return list(failed.values())
+
+    def taken_ms(self, now_ms: float) -> float:
+        """When a receiver last got further. Now, if one waits for this node's rate limit."""
+        return now_ms if any(transfer.pull is not None for transfer in self._outgoing.values()) else self._taken_ms
+
+    def deadline_ms(self, now_ms: float) -> float:
+        """When `tick` has something to do."""
+        if not (self._outgoing or self._history):
+            return _NEVER
+        if not all(transfer.offered for transfer in self._outgoing.values()):
+            return now_ms
+        due = min([transfer.heard_ms + self._silence_ms for transfer in self._outgoing.values()], default=_NEVER)
+        if self._history or any(transfer.pull is not None for transfer in self._outgoing.values()):
+            due = min(due, self._bucket.ready_at_ms(now_ms))
+        return due
+
+    # -- transfers ---------------------------------------------------------------------------------------------------
+
+    def open(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder, *, damaged: bool = False) -> None:
+        """Offer a snapshot of a shard that is led here to `peer`, or queue the transfer. If an entry of the queue is lost, Raft
+        or the damaged replica asks again as long as it needs the snapshot.
+
+        damaged: the receiver has a log, and takes no snapshot that is older than what it has applied.
+        """
+        place = (replica.id, peer)
+        node = replica.members.node_of(peer)
+        doubted = bool(replica.cache.doubted)
+        if node is None or not replica.serves or replica.cache.withholds:  # do not send a state that may be wrong
+            return
+        if not self._responds(node):
+            return  # records would be saved in vain, and the transfer would hold a place that other receivers need
+        under_way = self._outgoing.get(place)
+        if under_way is not None:
+            if under_way.offered and under_way.pull is None and now_ms - under_way.heard_ms >= self._patience_ms:
+                _send_opening(under_way, node, turn)  # the receiver may have been restarted
+            return
+        if len(self._outgoing) >= TRANSFERS_MAX:
+            self._waiting[place] = (replica, damaged)
+            return
+        self._waiting.pop(place, None)
+        self._number += 1
+        point = replica.settled
+        if replica.archive is not None and not damaged:  # the receiver may lead next, and has to ship what the archive lacks
+            point = max(replica.raft.snapshot.index, replica.archive.floor(point))
+        if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the entry of the split from its log
+            point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
+        self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
+        resumed = replica.retention.interrupted.get(peer, point)
+        replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
+
+    def _offer(self, transfer: _Outgoing, node: NodeId, now_ms: float, turn: ReadyBuilder) -> None:
+        """Save the next records that lack entries up to the transfer's point. After the last ones, tell the receiver: they will
+        be on disk in the next turn, before its first request can come. Only `tick` may call this: a replica that stepped later
+        in the turn would find these records neither unsaved nor on disk.
+        """
+        if transfer.replica.save_some(transfer.point, turn):
+            transfer.offered = True
+            transfer.heard_ms = now_ms
+            _send_opening(transfer, node, turn)
+
+    def on_request(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder) -> None:
+        """A damaged replica asks for a snapshot."""
+        if replica.serves:
+            replica.cache.withhold(peer)
+        self.open(replica, peer, now_ms, turn, damaged=True)
+
+    def on_pull(self, replica: ShardReplica, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
+        """The receiver requests the next chunk."""
+        place = (replica.id, pull.sender)
+        transfer = self._outgoing.get(place)
+        if transfer is None or transfer.number != pull.transfer:
+            _close(replica, pull.sender, pull.transfer, turn)
+        elif not replica.raft.snapshot.index <= pull.point <= transfer.point:
+            self._end(place, now_ms, turn, failed=True, told=True)
+        else:
+            transfer.heard_ms = now_ms
+            transfer.pull = pull
+            if pull.after > transfer.after:
+                transfer.after = pull.after
+                self._taken_ms = now_ms
+            replica.retention = replica.retention.keep(pull.sender, pull.point)
+
+    def on_close(self, replica: ShardReplica, close: SnapshotClose, now_ms: float, turn: ReadyBuilder) -> None:
+        """The receiver has the whole snapshot, or cannot take it now."""
+        place = (replica.id, close.sender)
+        transfer = self._outgoing.get(place)
+        if transfer is not None and transfer.number == close.transfer:
+            if close.done:
+                self._taken_ms = now_ms
+            self._end(place, now_ms, turn, failed=not close.done)
+
+    def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+        """The connection to a node is lost: end its transfers. They continue when it is back."""
+        for place, transfer in list(self._outgoing.items()):
+            if place in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
+                with work_for(transfer.replica):
+                    self._end(place, now_ms, turn, failed=True)
+        for place, (replica, pull) in list(self._history.items()):
+            if replica.members.node_of(pull.sender) == node:
+                del self._history[place]
+
+    def forget(self, shard: ShardId) -> None:
+        """This node's replica of the shard was stopped."""
+        self._failed.pop(shard, None)
+        for places in (self._outgoing, self._waiting, self._history):
+            for place in [place for place in places if place[0] == shard]:
+                del places[place]
+
+    def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, turn: ReadyBuilder) -> None:
+        """A replica requests history. This node need not lead its shard."""
+        node = replica.members.node_of(pull.sender)
+        if node is not None and (replica.id, pull.sender) in self._history:  # snapshots come first, and may take long
+            head = (replica.id, replica.replica, pull.sender, pull.after)
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
+        self._history[(replica.id, pull.sender)] = (replica, pull)
+
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+        """Send requested chunks as far as the rate limit allows, and end transfers whose receivers are silent."""
+        if not (self._outgoing or self._history):
+            return
+        for place, transfer in list(self._outgoing.items()):
+            if place in self._outgoing:
+                with work_for(transfer.replica):
+                    self._advance(place, transfer, now_ms, turn)
+        for place, (replica, pull) in list(self._history.items()):
+            if self._bucket.ready_at_ms(now_ms) > now_ms:
+                break
+            if self._history.pop(place, None) is not None:  # else its replica has just failed
+                with work_for(replica):
+                    self._send_history(replica, pull, now_ms, turn)
+
+    def _advance(self, place: Place, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
+        node = transfer.replica.members.node_of(transfer.peer)
+        if not transfer.replica.serves or node is None:
+            self._end(place, now_ms, turn, failed=True, told=True)
+        elif not transfer.offered:
+            self._offer(transfer, node, now_ms, turn)
+        elif transfer.pull is not None:
+            if self._bucket.ready_at_ms(now_ms) <= now_ms:
+                self._send_chunk(place, transfer, transfer.pull, now_ms, turn)
+        elif now_ms - transfer.heard_ms >= self._silence_ms:
+            self._end(place, now_ms, turn, failed=True)
+
+    # -- chunks ------------------------------------------------------------------------------------------------------
+
+    def _send_chunk(self, place: Place, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
+        replica = transfer.replica
+        try:
+            records = replica.stored.read(replica.cache.generation, pull.after, self._chunk_bytes)
+        except StorageDamaged as error:
+            self._end(place, now_ms, turn, failed=True, told=True)
+            replica.found_unreadable(error.message, turn)
+            return
+        doubted = transfer.doubted or bool(replica.cache.doubted)
+        end = b""
+        if not records:
+            raft = replica.raft
+            meta = raft.snapshot_at(pull.point)
+            end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval))
+        transfer.pull = None
+        self._bucket.charge(sum(len(name) + len(body) for name, body in records), now_ms)
+        node = replica.members.node_of(transfer.peer)
+        if node is not None:
+            head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
+            chunk = SnapshotChunk(*head, pull.after, replica.applied, records, end, replica.cache.interval[1], doubted)
+            turn.send_bulk(node, chunk)
+
+    def _send_history(self, replica: ShardReplica, pull: HistoryPull, now_ms: float, turn: ReadyBuilder) -> None:
+        node = replica.members.node_of(pull.sender)
+        if node is None:
+            return
+        head = (replica.id, replica.replica, pull.sender, pull.after)
+        wanted = Lacking(pull.first, pull.last, pull.after)
+        # A leader that has its history may remove this replica, and with it what the new shard of a split has not got yet.
+        hands_over = replica.stored.clears and not replica.health.damaged
+        try:
+            if hands_over or not _has_history(replica, wanted):
+                later = hands_over or now_ms < replica.stored.inherits_until_ms
+                turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later))
+                return
+            rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes)
+        except StorageDamaged:
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last))
+            return
+        self._bucket.charge(read_bytes, now_ms)
+        turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, replica.cache.interval[1]))
+
+    def _end(self, place: Place, now_ms: float, turn: ReadyBuilder, *, failed: bool, told: bool = False) -> None:
+        transfer = self._outgoing.pop(place)
+        replica = transfer.replica
+        peer = transfer.peer
+        replica.retention = replica.retention.end(peer, interrupted=failed and replica.leads)
+        if told:
+            _close(replica, peer, transfer.number, turn)
+        if failed:
+            replica.snapshot_failed(peer, now_ms, turn)
+            self._failed[replica.id] = replica
+        while self._waiting and len(self._outgoing) < TRANSFERS_MAX:
+            following = next(iter(self._waiting))
+            waiting, damaged = self._waiting.pop(following)
+            self.open(waiting, following[1], now_ms, turn, damaged=damaged)
+
+
+def _send_opening(transfer: _Outgoing, node: NodeId, turn: ReadyBuilder) -> None:
+    replica = transfer.replica
+    head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
+    turn.send_bulk(node, SnapshotOpening(*head, transfer.point, replica.raft.snapshot.index))
+
+
+def _close(replica: ShardReplica, peer: ReplicaId, number: int, turn: ReadyBuilder) -> None:
+    node = replica.members.node_of(peer)
+    if node is not None:
+        turn.send_bulk(node, SnapshotClose(replica.id, replica.replica, peer, number, False))
+
+
+def _has_history(replica: ShardReplica, wanted: Lacking) -> bool:
+    """Whether this replica has all of the wanted history: it has applied that far, and lacks none of it itself."""
+    own = replica.stored.lacking
+    if replica.health.damaged or replica.settled < wanted.last:
+        return False
+    return own is None or own.last <= wanted.first or wanted.last <= own.first

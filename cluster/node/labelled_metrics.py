@@ -1,0 +1,151 @@
+"""Figures with a label: of each space, shard and peer, and of everything that expires.
+
+Invariants: a metric has at most LABELS_MAX values of its label, because Prometheus keeps a series for each. What comes later is
+counted as OTHER. A counter never falls while the process lives.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from heapq import nlargest
+from typing import Final
+
+from cluster.core.node_core import NodeCore
+from cluster.ids import NodeId, ShardId
+from cluster.node.admin.recent_work import workers_at_work
+from cluster.transport.tcp_packets import Packets
+
+LABELS_MAX: Final = 100
+OTHER: Final = "_other"
+LABELLED: Final[Mapping[str, tuple[str, str]]] = {
+    "moot_space_steps_total": ("space", "Steps that the code of a space has run for the shards led here, and for its readers."),
+    "moot_space_failures_total": ("space", "Messages at which the code of a space failed, on leaders and followers alike."),
+    "moot_space_flow_failures_total": (
+        "space",
+        "Parts of flows that failed, and run again later, on leaders and followers alike.",
+    ),
+    "moot_space_workers_behind_seconds": (
+        "space",
+        "For how long asks of a space have always waited for workers that come, at the shards led here.",
+    ),
+    "moot_shard_commands_total": ("shard", "Commands of a shard that were applied here."),
+    "moot_shard_lag_entries": ("shard", "How many entries the replica lacks that is furthest behind, of a shard led here."),
+    "moot_peer_silence_seconds": ("peer", "How long ago another node was heard last."),
+    "moot_peer_clock_ahead_seconds": ("peer", "How far the clock of another node is ahead of the one here."),
+    "moot_peer_packets_total": ("peer", "TCP packets with data that went to another node; on Linux only."),
+    "moot_peer_packets_resent_total": ("peer", "Those among them that were sent again: the network has lost them."),
+    "moot_expiry_timestamp_seconds": ("what", "When a certificate, or what clients have, is no longer valid; Unix time."),
+}
+"""The label of each metric, and what it tells."""
+
+ByLabel = dict[str, float]
+
+
+class BoundedCounter:
+    """Counts by label. Labels that come when there are LABELS_MAX are counted as OTHER."""
+
+    def __init__(self) -> None:
+        self.values: ByLabel = {}
+        self._seen: ByLabel = {}
+
+    def begin(self, label: str) -> None:
+        """Show 0 for a label, so that Prometheus sees its first step, too."""
+        if len(self.values) < LABELS_MAX:
+            self.values.setdefault(label, 0.0)
+
+    @property
+    def total(self) -> float:
+        """Of all labels."""
+        return sum(self.values.values())
+
+    def total_is(self, label: str, total: float) -> None:
+        """What somebody has counted until now for a label. If that is less than before, it began anew."""
+        before = self._seen.get(label, 0.0)
+        if total == before:
+            return
+        self._seen[label] = total
+        shown = label if label in self.values or len(self.values) < LABELS_MAX else OTHER
+        self.values[shown] = self.values.get(shown, 0.0) + (total - before if total > before else total)
+
+
+class LabelledMetrics:
+    """Of one node. failures: by space. flow_failures: those of flows. expiries: Unix seconds, by what expires.
+    packets: all that went to each peer.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        failures: Mapping[str, int],
+        flow_failures: Mapping[str, int],
+        expiries: Callable[[], Mapping[str, float]],
+        packets: Mapping[NodeId, Packets],
+    ) -> None:
+        self._core = core
+        self._failures = failures
+        self._flow_failures = flow_failures
+        self._expiries = expiries
+        self._packets = packets
+        self._sent, self._resent = BoundedCounter(), BoundedCounter()
+        self._steps, self._failed, self._flows, self.commands = [BoundedCounter() for _ in range(4)]
+        """commands: by shard, of all replicas that were ever here."""
+        self.latest: Mapping[str, Mapping[str, float]] = {}
+        """What was read last: for each metric its values by label."""
+
+    def read(self, lags: Mapping[ShardId, int]) -> None:
+        """Read all of them now. lags: what replicas lack of each shard that is led here. Whoever has looked at all replicas for
+        that has also counted their `commands`.
+        """
+        core = self._core
+        for space, use in core.directory.usage.spaces.items():
+            self._steps.total_is(space, use.steps)
+            self._failed.begin(space)
+            self._flows.begin(space)
+        for space, count in self._failures.items():
+            self._failed.total_is(space, count)
+        for space, count in self._flow_failures.items():
+            self._flows.total_is(space, count)
+        for peer, packets in self._packets.items():
+            self._sent.total_is(peer, packets.sent)
+            self._resent.begin(peer)
+            self._resent.total_is(peer, packets.resent)
+        self.latest = {
+            "moot_space_steps_total": self._steps.values,
+            "moot_space_failures_total": self._failed.values,
+            "moot_space_flow_failures_total": self._flows.values,
+            "moot_space_workers_behind_seconds": _highest(self._workers_behind().items()),
+            "moot_shard_commands_total": self.commands.values,
+            "moot_shard_lag_entries": _highest((str(shard), lag) for shard, lag in lags.items()),
+            "moot_peer_silence_seconds": _highest(self._silences()),
+            "moot_peer_clock_ahead_seconds": _highest((peer, ms / 1000) for peer, ms in core.clocks.peers_ahead_ms().items()),
+            "moot_peer_packets_total": self._sent.values,
+            "moot_peer_packets_resent_total": self._resent.values,
+            "moot_expiry_timestamp_seconds": self._expiries(),
+        }
+        assert self.latest.keys() == LABELLED.keys(), "every metric is described and measured"
+
+    def flat(self) -> dict[str, float]:
+        """What was read last, by `name{label="value"}`."""
+        return {
+            f'{name}{{{LABELLED[name][0]}="{value}"}}': figure
+            for name, by_label in self.latest.items()
+            for value, figure in by_label.items()
+        }
+
+    def _workers_behind(self) -> ByLabel:
+        behind: ByLabel = dict.fromkeys(self._core.directory.usage.spaces, 0.0)
+        for (space, _), progress in workers_at_work(self._core, time.time() * 1000).items():
+            behind[space] = max(behind.get(space, 0.0), progress.behind_ms / 1000)
+        return behind
+
+    def _silences(self) -> Iterator[tuple[str, float]]:
+        for peer in self._core.peers:
+            heard_ms = self._core.liveness.heard_ms(peer)
+            if heard_ms > 0:
+                yield peer, max(0.0, self._core.now_ms - heard_ms) / 1000
+
+
+def _highest(values: Iterable[tuple[str, float]]) -> ByLabel:
+    """Those that matter, if there are too many."""
+    return dict(nlargest(LABELS_MAX, values, key=lambda one: abs(one[1])))

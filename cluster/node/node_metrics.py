@@ -1,0 +1,193 @@
+"""What a node has, does and did, in numbers: for Prometheus (metrics.py) and for operators (AdminService.GetCounters).
+
+They are computed when they are read, so they cost nothing while commands run. That takes several steps of the event loop if
+there are thousands of shards.
+
+Invariant: a counter never falls while the process lives, also when a replica leaves the node.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from cluster.core.node_core import NodeCore
+from cluster.gossip.core import Gossip
+from cluster.gossip.messages import State
+from cluster.ids import NodeId
+from cluster.node.admin.context import in_pieces
+from cluster.node.admin.recent_work import MEDIAN
+from cluster.node.admin.status import voters_by_shard
+from cluster.node.call_times import CallTimes
+from cluster.node.labelled_metrics import LabelledMetrics
+from cluster.node.loop import NodeLoop, monotonic_ms
+from cluster.node.membership.membership import NodeStatus
+from cluster.node.resource_usage import MEBIBYTE, ResourceUsage
+from cluster.placement.tolerance import Tolerance
+from cluster.transport.tcp_packets import Packets
+
+GAUGES: Final[Mapping[str, str]] = {
+    "moot_nodes_alive": "Nodes that this one believes to be alive, itself included.",
+    "moot_nodes_known": "Nodes of the cluster.",
+    "moot_failures_tolerated": "How many more nodes may fail before some shard loses its majority.",
+    "moot_shards_held": "Replicas on this node.",
+    "moot_shards_led": "Shards that this node leads.",
+    "moot_shards_leaderless": "Shards of which this node knows no leader.",
+    "moot_shards_halted": "Replicas on this node that do not apply: halted, damaged, diverged, or without their code.",
+    "moot_replication_lag_entries": "How many entries the replica that is furthest behind lacks, of all shards led here.",
+    "moot_apply_lag_entries": "Committed entries that this node has not applied yet.",
+    "moot_fsync_seconds": "How long making a batch durable takes: the median of the last 30 seconds.",
+    "moot_event_loop_lag_seconds": "How late timers ring, smoothed: the process has too much to do.",
+    "moot_gossip_health": "How much this node mistrusts its own view of others: 0 is healthy, 8 the worst.",
+    "moot_client_streams": "Open streams of clients, and those of the node itself.",
+    "moot_client_streams_used_ratio": "How much of principal_streams_max the principal with most streams has open here.",
+    "moot_watches": "Views that are watched at the shards led here.",
+    "moot_documents_in_memory": "Documents in memory.",
+    "moot_documents_parked": "Documents on this node that wait for the decision about an interrupted command.",
+    "moot_cache_bytes": "Memory that documents take, about a second old; cache_bytes_max bounds it.",
+    "moot_disk_free_bytes": "Free on the disk of the data directory.",
+    "moot_disk_free_bytes_min": "With less free the node takes no commands.",
+    "moot_memory_bytes": "Memory of the process.",
+    "moot_storage_memory_bytes": "Memory that the storage engine takes for buffers (up to 96 MiB) and a cache (up to 64 MiB).",
+    "moot_memory_free_bytes": "What the machine or the container has left.",
+    "moot_spaces_exhausted": "Spaces that have used up their balance, as far as this node has drawn from it.",
+    "moot_archive_lag_seconds": "The age of the oldest command that the archive lacks, of the shards led here.",
+    "moot_archive_failing": "1 while the archive's store takes nothing from this node.",
+    "moot_archive_shards_cut": "Shards whose log was cut here and may be missing in the archive, until they have a new base.",
+    "moot_archive_shards_without_base": "Shards led here that cannot be restored to the present yet.",
+}
+COUNTERS: Final[Mapping[str, str]] = {
+    "moot_commands_applied_total": "Commands applied, on leaders and followers alike.",
+    "moot_commands_aborted_total": "Runaway commands whose abort this node has proposed as a leader.",
+    "moot_calls_refused_total": "Calls that could not be taken when they came: no leader, no quorum, no room.",
+    "moot_fsyncs_total": "Batches made durable.",
+    "moot_event_loop_stalls_total": "How often the process stood still long enough to miss what others said.",
+    "moot_false_suspicions_total": "How often this node was suspected although it was there.",
+    "moot_bulk_sent_bytes_total": "Snapshots and history sent to other nodes.",
+    "moot_archive_gaps_total": "How often commands of a shard led here never came into the archive; a new base follows them.",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """Where the figures come from. nodes: the status of every known node. resource_usage: measures disk and memory.
+    storage_bytes: what the storage engine has in memory. failures, flow_failures, expiries, packets: see `LabelledMetrics`.
+    streams_used: the largest part of its bound that a principal has.
+    """
+
+    loop: NodeLoop
+    gossip: Gossip
+    nodes: Callable[[], list[NodeStatus]]
+    resource_usage: Callable[[], ResourceUsage]
+    storage_bytes: Callable[[], int]
+    disk_free_bytes_min: int
+    times: CallTimes
+    failures: Mapping[str, int]
+    flow_failures: Mapping[str, int]
+    expiries: Callable[[], Mapping[str, float]]
+    packets: Mapping[NodeId, Packets]
+    streams_used: Callable[[], float]
+
+
+class NodeMetrics:
+    """The figures of one node. They are read in its event loop."""
+
+    def __init__(self, sources: Sources) -> None:
+        self._sources = sources
+        self.labelled = LabelledMetrics(
+            sources.loop.core, sources.failures, sources.flow_failures, sources.expiries, sources.packets
+        )
+        self.latest: Mapping[str, float] = {}
+        """What was read last, of figures without labels."""
+
+    async def read(self) -> Mapping[str, float]:
+        """All figures now, by name, as `name{label="value"}` if they have a label. NaN stands for what is not known."""
+        node_metrics = {**await self._cluster(), **await self._replicas(), **self._process()}
+        assert node_metrics.keys() == GAUGES.keys() | COUNTERS.keys(), "every metric is described and measured"
+        self.latest = node_metrics
+        return {**node_metrics, **self.labelled.flat()}
+
+    async def _cluster(self) -> dict[str, float]:
+        core, nodes = self._sources.loop.core, self._sources.nodes()
+        alive = [view.node for view in nodes if view.state is State.ALIVE]
+        voters = [each async for each in in_pieces(voters_by_shard(core))]
+        led = [core.routes.is_led(shard.shard) async for shard in in_pieces(core.router.map.shards)]
+        return {
+            "moot_nodes_alive": len(alive),
+            "moot_nodes_known": len(nodes),
+            "moot_failures_tolerated": Tolerance(voters, alive).failures,
+            "moot_shards_leaderless": led.count(False),
+        }
+
+    async def _replicas(self) -> dict[str, float]:
+        halted = waits = watches = documents = parked = cached = 0
+        lags = {}
+        async for shard, replica in in_pieces(list(self._sources.loop.core.replicas.items())):
+            self.labelled.commands.total_is(str(shard), replica.commands_run)
+            if replica.leads:
+                last = replica.raft.last_index
+                lags[shard] = last - min(replica.raft.progress.values(), default=last)
+            halted += bool(replica.health.cause)
+            waits += max(0, replica.raft.commit_index - replica.applied)
+            watches += len(replica.fanout)
+            documents += len(replica.cache)
+            parked += len(replica.cache.parked)
+            cached += replica.cache.size_bytes
+        self.labelled.read(lags)
+        return {
+            "moot_shards_held": len(self._sources.loop.core.replicas),
+            "moot_shards_led": len(lags),
+            "moot_shards_halted": halted,
+            "moot_replication_lag_entries": max(lags.values(), default=0),
+            "moot_apply_lag_entries": waits,
+            "moot_watches": watches,
+            "moot_documents_in_memory": documents,
+            "moot_documents_parked": parked,
+            "moot_cache_bytes": cached,
+            "moot_commands_applied_total": self.labelled.commands.total,
+        }
+
+    def _process(self) -> dict[str, float]:
+        loop = self._sources.loop
+        gossip = self._sources.gossip
+        usage = self._sources.resource_usage()
+        return {
+            "moot_fsync_seconds": loop.sync_times.percentile(MEDIAN, monotonic_ms())[1] / 1000,
+            "moot_calls_refused_total": self._sources.times.refused,
+            "moot_commands_aborted_total": loop.core.aborts.proposed,
+            "moot_fsyncs_total": loop.syncs,
+            "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
+            "moot_event_loop_stalls_total": gossip.stalls,
+            "moot_gossip_health": gossip.health,
+            "moot_false_suspicions_total": gossip.refutations,
+            "moot_client_streams": loop.core.client_streams,
+            "moot_client_streams_used_ratio": self._sources.streams_used(),
+            "moot_bulk_sent_bytes_total": loop.core.bulk_sent_bytes,
+            "moot_disk_free_bytes": _bytes(usage.disk_free_mib),
+            "moot_disk_free_bytes_min": self._sources.disk_free_bytes_min,
+            "moot_memory_bytes": _bytes(usage.memory_mib),
+            "moot_storage_memory_bytes": self._sources.storage_bytes(),
+            "moot_memory_free_bytes": _bytes(usage.memory_free_mib),
+            "moot_spaces_exhausted": sum(lease.closed for lease in loop.core.directory.usage.leases.values()),
+            **_archive(loop.core),
+        }
+
+
+def _archive(core: NodeCore) -> dict[str, float]:
+    archiver = core.archiver
+    if archiver is None:
+        return dict.fromkeys([name for name in (*GAUGES, *COUNTERS) if name.startswith("moot_archive_")], math.nan)
+    return {
+        "moot_archive_lag_seconds": archiver.lag_ms(core.now_ms) / 1000,
+        "moot_archive_failing": bool(archiver.trouble or archiver.ended),
+        "moot_archive_shards_cut": len(archiver.cut),
+        "moot_archive_shards_without_base": len(archiver.without_base),
+        "moot_archive_gaps_total": archiver.gaps,
+    }
+
+
+def _bytes(mebibytes: int | None) -> float:
+    """NaN is also what Prometheus shows for an unknown figure."""
+    return math.nan if mebibytes is None else mebibytes * MEBIBYTE

@@ -1,8 +1,0 @@
-"""Large files, whose bytes are beside the documents that name them (decision 0025). In the order in which a file meets them:
-
-part.py        what gives the others their turn
-promises.py    the leader asks the other voters to keep an uploaded file, and they answer when they have it on their disks
-receipts.py    a node fetches what it lacks from others, part by part
-newcomers.py   a replica moves only with its files
-keeping.py     what nobody names any more goes; what a replica here names and this node lacks is found
-"""

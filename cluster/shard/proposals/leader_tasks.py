@@ -1,0 +1,97 @@
+"""The duties that a leader has at the moment.
+
+Most shards need only some: a duty begins when a document needs it, so that the others cost nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Final, TypeVar
+
+from cluster.ids import Term
+from cluster.session.operations import Cause
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import LogCommand
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.proposals.alarms import Alarms
+from cluster.shard.proposals.leader_task import LeaderTask
+from cluster.shard.proposals.links import Links
+from cluster.shard.proposals.outbox_relay import OutboxRelay
+
+LEADER_TASKS: Final[tuple[type[LeaderTask], ...]] = (Alarms, Links, OutboxRelay)
+"""Every kind, in the order in which their commands are proposed."""
+
+D = TypeVar("D", bound=LeaderTask)
+
+
+class LeaderTasks:
+    """Exists while `RequestTracker.led_term` is set. Every leader has the alarms."""
+
+    __slots__ = ("_cache", "_held", "_term")
+
+    def __init__(self, cache: DocumentCache, term: Term) -> None:
+        self._cache = cache
+        self._term = term
+        self._held: tuple[LeaderTask, ...] = ()
+        """A dictionary would take four times as much, in each of thousands of shards."""
+        self.begin(Alarms)
+
+    def __iter__(self) -> Iterator[LeaderTask]:
+        return iter(self._held)
+
+    def find(self, kind: type[D]) -> D | None:
+        """The duty of this kind; None if no document needs it."""
+        for leader_task in self._held:
+            if isinstance(leader_task, kind):
+                return leader_task
+        return None
+
+    def begin(self, *kinds: type[LeaderTask]) -> None:
+        """Take up duties, or begin again with them."""
+        begun = [kind.begin(self._cache, self._term) for kind in kinds]
+        held = [*begun, *[leader_task for leader_task in self._held if not isinstance(leader_task, kinds)]]
+        self._held = tuple(leader_task for kind in LEADER_TASKS for leader_task in held if isinstance(leader_task, kind))
+
+    def begin_waiting(self) -> None:
+        """Take up what documents wait for that are not in memory. Call it before the turn writes anything."""
+        self.begin(*[kind for kind in LEADER_TASKS if self.find(kind) is None and kind.waits(self._cache)])
+
+    def changed(self, live: LiveDocument) -> None:
+        """A document was loaded, or changed by a command."""
+        for kind in LEADER_TASKS:
+            if self.find(kind) is None and kind.concerns(live):
+                self.begin(kind)
+        for leader_task in self._held:
+            leader_task.changed(live)
+
+    @property
+    def at_rest(self) -> bool:
+        """Whether no document waits for anything. Cheap: asked after every event."""
+        return len(self._held) == 1 and self._held[0].at_rest
+
+    @property
+    def urgent(self) -> bool:
+        """Whether `take` has something to do now."""
+        for leader_task in self._held:  # noqa: SIM110 - asked after every event, and `any` takes three times as long
+            if leader_task.urgent:
+                return True
+        return False
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `take` has something to do, by this node's clock."""
+        earliest_ms = math.inf
+        for leader_task in self._held:
+            if (deadline_ms := leader_task.deadline_ms) < earliest_ms:
+                earliest_ms = deadline_ms
+        return earliest_ms
+
+    def take(self, now_ms: float, time_ms: int) -> list[LogCommand]:
+        """See `LeaderTask.take`."""
+        return [command for leader_task in self._held for command in leader_task.take(now_ms, time_ms)]
+
+    @property
+    def causes(self) -> list[Cause]:
+        """What the commands of the last `take` depend on."""
+        return [cause for leader_task in self._held for cause in leader_task.causes]

@@ -1,0 +1,132 @@
+"""The other survivors of a recovery stay on disk while the recovered shard has only one copy."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from cluster.core.node_metadata import Phase
+from cluster.ids import NodeId
+from cluster.session.operations import Kind
+from cluster.storage import keys, shard_copy
+from tests.core.moving import KEY, SHARD, move, replica_at, step_of
+from tests.core.recoveries import recover
+from tests.core.replicas.test_quorum_recovery import lose
+from tests.core.world import World, tallies
+
+pytestmark = pytest.mark.slow
+
+LOST = ("n3", "n4", "n5")
+
+
+def add(world: World, node: str, amount: int) -> None:
+    assert world.client(node).insist(Kind.SEND, KEY, "add", {"amount": amount}).failure is None
+
+
+def numbers(world: World, node: str) -> list[int]:
+    return json.loads(world.client(node).insist(Kind.READ, KEY).payload)["numbers"]
+
+
+def has_reserve(world: World) -> bool:
+    return SHARD in world.nodes[NodeId("n1")].core.recovery.reserved
+
+
+def phase(world: World) -> Phase | None:
+    aside = world.nodes[NodeId("n1")].core._held.aside.get(SHARD)
+    return None if aside is None else aside.phase
+
+
+def has_keys_aside(world: World) -> bool:
+    return any(shard_copy.copy_shard(world.nodes[NodeId("n1")].engine, keys.aside(SHARD), SHARD))
+
+
+def recovered(nodes: int = 5) -> World:
+    """The shard continues on n2, and has acknowledged a second number there. n1 has a reserve with the first one."""
+    world, _ = tallies(KEY, nodes=nodes, shards=1, replication_factor=5, registry=True)
+    add(world, "n1", 1)
+    world.run(2_000)
+    lose(world, *LOST)
+    assert {each.source for each in recover(world, *LOST).shards if each.shard == SHARD} == {"n2"}
+    add(world, "n2", 2)
+    world.run_until(lambda: has_reserve(world))
+    return world
+
+
+def test_a_second_recovery_continues_from_a_reserve_in_a_new_line_and_says_what_is_lost() -> None:
+    world = recovered()
+    lost_line = replica_at(world, "n2").raft.configuration.lineage.line
+    node = world.nodes[NodeId("n1")]
+    node.crash(lose_unsynced=False)
+    node.boot()
+    world.run(3_000)
+    assert node.core._held.has_unsettled(), "its large files stay"
+    lose(world, "n2")
+    plan = recover(world, "n2", *LOST, dated=True)
+    assert all("from before an earlier recovery" in each.caution for each in plan.shards)
+    add(world, "n1", 3)
+    assert numbers(world, "n1") == [0, 1, 3]
+    assert replica_at(world, "n1").raft.configuration.lineage.line > lost_line
+
+
+def test_a_reserve_is_erased_when_the_shard_has_a_second_voter_elsewhere() -> None:
+    world = recovered(nodes=7)
+    world.run(3_000)
+    assert has_reserve(world)
+    move(world, None, "n6")
+    world.run_until(lambda: not has_reserve(world))
+    assert SHARD in world.nodes[NodeId("n1")].core._held.erased_at
+
+
+def test_a_new_replica_takes_the_place_of_a_reserve() -> None:
+    world = recovered()
+    move(world, None, "n1")
+    world.run_until(lambda: not has_reserve(world))
+    assert not has_keys_aside(world)
+    assert numbers(world, "n1") == [0, 1, 2]
+
+
+def invited(monkeypatch: pytest.MonkeyPatch) -> World:
+    """n1 has begun to set its reserve aside, one value in each turn."""
+    monkeypatch.setattr(shard_copy, "SLICE_BYTES", 1)
+    world = recovered()
+    step_of(world, None, "n1")
+    world.run_until(lambda: phase(world) is Phase.LEAVING and has_keys_aside(world))
+    return world
+
+
+def restart(world: World) -> None:
+    node = world.nodes[NodeId("n1")]
+    node.crash(lose_unsynced=False)
+    node.boot()
+
+
+def test_a_reserve_that_is_half_set_aside_is_still_usable(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = invited(monkeypatch)
+    core = world.nodes[NodeId("n1")].core
+    core.set_room("the disk is full", world.now_ms)
+    lose(world, "n2")
+    assert phase(world) is Phase.LEAVING, "a full disk pauses the copy"
+    assert core.recovery.revive(SHARD, (), world.now_ms)
+    core.set_room("", world.now_ms)
+    world.run_until(lambda: SHARD in core.replicas)
+    recover(world, "n2", *LOST, dated=True)
+    assert numbers(world, "n1") == [0, 1]
+    assert not has_keys_aside(world)
+
+
+def test_a_reserve_survives_restarts_on_its_way_aside_and_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = invited(monkeypatch)
+    node = world.nodes[NodeId("n1")]
+    restart(world)
+    world.run_until(lambda: SHARD in node.core.replicas)
+    lose(world, "n2")
+    node.core.recovery.put_back(SHARD, (), world.now_ms)
+    for _ in range(3):
+        node.turn()
+    assert any(shard_copy.copy_shard(node.engine, SHARD, SHARD)), "a part is back"
+    restart(world)
+    assert phase(world) is Phase.RETURNING
+    recover(world, "n2", *LOST, dated=True)
+    assert numbers(world, "n1") == [0, 1]
+    assert not has_keys_aside(world)

@@ -1,0 +1,71 @@
+"""What the restored cluster has decided: what the old one had, for one node and the shards that are restored."""
+
+from __future__ import annotations
+
+from cluster.access import Access, Authority, Grant, Invitation, NodeAccess, Role
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.raft.lineage import Lineage
+from cluster.restore.metadata import restored_metadata
+from cluster.restore.restore_source import LogSegment, RestoreSource
+from cluster.shard.model.directory import ClusterMetadata, Isolated
+from cluster.shardmap.map import MapState, Placement, bootstrap
+from cluster.shardmap.nodes import PlacementSettings, RegisteredNode, Standing
+
+NODES = [NodeId(name) for name in ("n1", "n2", "n3")]
+
+
+def node(name: NodeId, standing: Standing = Standing.ACTIVE) -> RegisteredNode:
+    return RegisteredNode(name, standing, name.encode() * 8, "10.0.0.1", 7401, 7402, 7400)
+
+
+def segment(first: int, last: int, shard: int) -> LogSegment:
+    return LogSegment(LogIndex(first), LogIndex(last), "log/x", ShardId(shard), 0)
+
+
+def past(last: int, *entries: LogSegment) -> RestoreSource:
+    return RestoreSource(None, list(entries), Lineage(), LogIndex(last))
+
+
+PASTS = {
+    ShardId(0): past(9),
+    ShardId(1): past(50, segment(1, 50, 1)),
+    ShardId(2): past(40, segment(1, 30, 1), segment(31, 40, 2)),
+}
+
+
+def decided(before: ClusterMetadata, shard_map: MapState) -> ClusterMetadata:
+    return restored_metadata(before, shard_map, PASTS, node(NodeId("n1")), "00ff", 1_000, has_files=False)
+
+
+def test_one_node_has_every_shard_and_nothing_else_moves() -> None:
+    shard_map = bootstrap(NODES, 2, 3).state
+    settings = PlacementSettings(frozen=True, replication_factor=5, maintenance="n2", maintenance_until_ms=1 << 60)
+    nodes = (node(NODES[0], Standing.REMOVED), node(NODES[1]), node(NODES[2], Standing.DRAINING))
+    after = decided(ClusterMetadata(7, shard_map, nodes=nodes, placement=settings), shard_map)
+    assert after.nodes == (node(NodeId("n1")),), "under the name of a node that was removed"
+    assert after.placement == PlacementSettings(replication_factor=5)
+    assert after.shard_map is not None
+    assert [(each.replicas, each.configured) for each in after.shard_map.shards] == [
+        ((Placement(ReplicaId(1), NodeId("n1")),), last + 1) for last in (9, 50, 40)
+    ]
+    assert after.version > 7
+
+
+def test_users_keep_their_roles_and_no_old_node_its_key() -> None:
+    access = Access(
+        (NodeAccess(NODES[0], b"k" * 32),),
+        (Authority("staff", "n1@node", 1),),
+        (Grant("alice@staff", Role.OPERATOR),),
+        (Invitation(b"s" * 32, 1 << 60, "n1@node"),),
+    )
+    shard_map = bootstrap(NODES, 2, 3).state
+    after = decided(ClusterMetadata(7, shard_map, access=access), shard_map).access
+    assert after == Access((), access.authorities, access.grants)
+
+
+def test_an_isolated_command_stays_so_in_every_log_that_has_it() -> None:
+    """Shard 2 begins with the entries of shard 1, from which it was split off."""
+    shard_map = bootstrap(NODES, 2, 3).state
+    isolated = tuple([Isolated(1, index, 0, "it ended nodes", "alice") for index in (20, 35, 51)])
+    after = decided(ClusterMetadata(7, shard_map, isolated=isolated), shard_map)
+    assert {(each.shard, each.index) for each in after.isolated} == {(1, 20), (1, 35), (2, 20)}

@@ -1,0 +1,87 @@
+"""A leader comes to every document for which something waits, in parts."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
+from cluster.shard.persistence import pending_work as walk_module
+from cluster.shard.persistence.pending_work import LATER_MS, PendingWorkScanner
+from tests.shard.parts import Parts
+
+KEYS = ["a", "b", "c", "d", "e"]
+
+
+@pytest.fixture
+def parts(monkeypatch: pytest.MonkeyPatch) -> Parts:
+    """Five documents, of which two are looked at together."""
+    monkeypatch.setattr(walk_module, "AT_ONCE", 2)
+    parts = Parts()
+    parts.apply(*[parts.create(key) for key in KEYS])
+    return parts
+
+
+def index(after: bytes, most: int) -> list[bytes]:
+    """Of the documents from c on."""
+    return [name for name in (b"tally\0%b" % key.encode() for key in KEYS[2:]) if name > after][:most]
+
+
+def keys(found: list[object]) -> str:
+    return "".join(live.id.key for live in found)  # type: ignore[attr-defined]
+
+
+def test_documents_in_memory_come_first_and_then_those_of_the_index(parts: Parts) -> None:
+    walk = PendingWorkScanner(parts.cache, index, lambda: [("tally", "b"), ("tally", "a")])
+    assert [keys(walk.take(0.0)) for _ in range(4)] == ["ab", "cd", "e", ""]
+    assert walk.due_ms == math.inf
+
+
+def test_between_two_parts_there_is_a_pause(parts: Parts) -> None:
+    walk = PendingWorkScanner(parts.cache, index, list)
+    assert keys(walk.take(100.0, pause_ms=10.0)) == "cd"
+    assert (walk.due_ms, walk.take(109.0)) == (110.0, [])
+    assert keys(walk.take(110.0)) == "e"
+
+
+def test_a_walk_begins_again_if_something_was_passed_over(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    def find(space: str, key: str) -> object:
+        if key == "d":
+            raise CodeMissing("not yet")
+        return found(space, key)
+
+    found = parts.cache.find_or_halt
+    monkeypatch.setattr(type(parts.cache), "find_or_halt", lambda cache, space, key: find(space, key))
+    walk = PendingWorkScanner(parts.cache, index, list)
+    assert [keys(walk.take(0.0)) for _ in range(3)] == ["c", "e", ""]
+    assert walk.due_ms == LATER_MS
+    monkeypatch.undo()
+    assert keys(walk.take(LATER_MS)) == "cde"
+
+
+def test_a_finished_walk_can_be_taken_up_again(parts: Parts) -> None:
+    walk = PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")])
+    assert [keys(walk.take(0.0)) for _ in range(2)] == ["a", ""]
+    walk.again(50.0)
+    assert walk.due_ms == 50.0 + LATER_MS
+    assert keys(walk.take(1_000.0)) == "a"
+
+
+def test_documents_that_left_with_a_split_are_passed_over(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    def gone(*_: object) -> None:
+        raise StaleRoute("it left", shard_map_version=1, split=None)
+
+    monkeypatch.setattr(type(parts.cache), "find_or_halt", gone)
+    walk = PendingWorkScanner(parts.cache, index, list)
+    assert [walk.take(0.0) for _ in range(3)] == [[], [], []]
+    assert walk.due_ms == math.inf
+
+
+def test_damage_is_noted_and_the_walk_goes_on_later(parts: Parts) -> None:
+    def damaged(after: bytes, most: int) -> list[bytes]:
+        raise StorageDamaged("a page of the index")
+
+    walk = PendingWorkScanner(parts.cache, damaged, list)
+    assert walk.take(0.0) == []
+    assert (parts.cache.unreadable, walk.due_ms) == ("a page of the index", LATER_MS)

@@ -1,0 +1,81 @@
+"""Which senders a document forgets. Whether that is safe is in tests/shard/test_delivery_model.py."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+
+from cluster.documents.runtime import Settings
+from cluster.ids import DocumentId
+from cluster.session.operations import Reply
+from cluster.shard.model.deduplication import DedupEntry, DedupTable
+from cluster.shard.proposals import dedup_gc
+from cluster.shard.proposals.dedup_gc import DedupGC
+
+
+class Bank:
+    """Documents that remember as many senders as they can. The shards of these are asked, and answer when the test says so."""
+
+    held = ()
+
+    def __init__(self, *keys: str, senders: int = 4) -> None:
+        self.asked: dict[str, Any] = {}
+        self.dedup_gc = DedupGC(self, self.ask)  # type: ignore[arg-type]
+        program = SimpleNamespace(settings=Settings(senders_max=senders))
+        self.documents = {}
+        for key in keys:
+            heard = DedupTable(DedupEntry(f"purse/{key}{number}", (1, 2, 1), 0, b"") for number in range(senders))
+            live: Any = SimpleNamespace(id=DocumentId("bank", key), heard=heard, program=program, frozen="", code_hash=b"")
+            self.documents["bank", key] = live
+            self.dedup_gc.changed(live)
+
+    def peek(self, space: str, key: str) -> Any:
+        return self.documents.get((space, key))
+
+    def ask(self, kind: Any, document: str, by: str, channel: str, payload: bytes, told: Any) -> int:
+        self.asked[document] = told
+        return 0
+
+    def answer(self, *senders: str, waits: bool) -> None:
+        for sender in senders:
+            self.asked.pop(sender)(Reply(1, payload=b"true" if waits else b"false"), 0.0)
+
+
+@pytest.fixture(autouse=True)
+def small_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dedup_gc, "ASKED_AT_ONCE", 2)
+    monkeypatch.setattr(dedup_gc, "ASKED_MAX", 2)
+
+
+def test_quiet_senders_that_cannot_be_forgotten_do_not_keep_others_in_memory() -> None:
+    bank = Bank("a")
+    assert bank.dedup_gc.take(0.0) == ([], [])
+    bank.answer("purse/a0", "purse/a1", waits=True)
+    assert bank.dedup_gc.take(0.0) == ([], [])
+    bank.answer("purse/a2", "purse/a3", waits=False)
+    [command], _ = bank.dedup_gc.take(0.0)
+    assert msgspec.json.decode(command.payload) == {"concluded": [["purse/a2", [1, 2, 1]], ["purse/a3", [1, 2, 1]]]}
+
+
+def test_all_senders_are_asked_again_after_a_while() -> None:
+    bank = Bank("a")
+    for senders in (("purse/a0", "purse/a1"), ("purse/a2", "purse/a3")):
+        bank.dedup_gc.take(0.0)
+        bank.answer(*senders, waits=True)
+    bank.dedup_gc.take(0.0)
+    assert (bank.asked, bank.dedup_gc.deadline_ms) == ({}, dedup_gc.LATER_MS)
+    bank.dedup_gc.take(dedup_gc.LATER_MS)
+    assert list(bank.asked) == ["purse/a0", "purse/a1"]
+
+
+def test_documents_take_turns_with_the_answers_that_they_wait_for() -> None:
+    bank = Bank("a", "b")
+    bank.dedup_gc.take(0.0)
+    assert list(bank.asked) == ["purse/a0", "purse/a1"]
+    assert not bank.dedup_gc.urgent
+    bank.answer("purse/a0", "purse/a1", waits=False)
+    assert len(bank.dedup_gc.take(0.0)[0]) == 1
+    assert list(bank.asked) == ["purse/b0", "purse/b1"]
