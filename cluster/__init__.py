@@ -30,6 +30,8 @@ The folders, in the order in which a request passes them. A module imports only 
     placement/        decides where replicas are: repair, drain, balance, split
 
     cli/              the command `moot`
+    local/            runs a cluster as processes on this machine
+    projects/         creates and compiles authors' projects
     web/              the pages of `moot dev` and `moot dashboard`
     overview/         asks a running cluster how it is, and says what is wrong
     stubs/            generates typed clients from the schema of a document type
@@ -45,6 +47,7 @@ The folders, in the order in which a request passes them. A module imports only 
 
     logs.py           names the events of the log, and writes it for people or for programs
     errors.py         every error
+    command_errors.py the exit codes and expected failures of `moot` commands
     rewording.py      clearer wording for error messages that are part of replicated answers
     config.py         the settings of a node
     access.py         who may do what in a secure cluster

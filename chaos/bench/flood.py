@@ -20,9 +20,9 @@ from chaos.bench.load import payload
 from chaos.bench.measuring import Say
 from chaos.bench.send import load
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
 from cluster.client import connect
 from cluster.errors import DocumentExists
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 
 SPACE: Final = "counter"

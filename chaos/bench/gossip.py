@@ -18,8 +18,8 @@ from typing import Any, Final, Protocol
 from chaos.bench.h2load import require
 from chaos.bench.measuring import Say, machine, pauses
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.ports import choose_ports
 from cluster.errors import ClusterError
+from cluster.local.ports import choose_ports
 from cluster.v1 import admin_pb2
 
 POLL_S: Final = 0.03

@@ -34,12 +34,12 @@ from chaos.bench.load import KEY_PREFIX, SPACE
 from chaos.bench.measuring import Say
 from chaos.bench.send import load
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.leader import ShardLeader
-from cluster.cli.local import LocalNode
-from cluster.cli.local_commands import example
-from cluster.cli.output import CommandFailed, Exit
 from cluster.client import Client
+from cluster.command_errors import CommandFailed, Exit
 from cluster.ids import SYSTEM_SHARD
+from cluster.local.examples import example
+from cluster.local.local_cluster import LocalNode
+from cluster.overview.leader import ShardLeader
 from cluster.session.client_events import Settings
 from cluster.v1 import admin_pb2
 

@@ -23,9 +23,10 @@ from typing import Any, Final
 
 from chaos.bench.measuring import Say, cpu_s
 from chaos.live.processes import LiveCluster, NotReached, until
-from cluster.cli.local_commands import example, exited
-from cluster.cli.output import CommandFailed
+from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
+from cluster.local.examples import example
+from cluster.local.local_cluster import exited
 
 FEW: Final = 3
 """Groups in the baseline."""

@@ -18,9 +18,9 @@ from typing import Any, Final
 from chaos.bench.load import SPACE, payload
 from chaos.bench.measuring import Say
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local_commands import example
 from cluster.client import Client, PendingAnswer
 from cluster.errors import ClusterError
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 
 KEY: Final = "recover"

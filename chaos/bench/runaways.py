@@ -16,9 +16,10 @@ from typing import Any, Final, NamedTuple
 from chaos.bench import runaway_document
 from chaos.bench.measuring import RunFailed, Say
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example, exited
 from cluster.client import Client
 from cluster.errors import BudgetExceeded, PermissionDenied
+from cluster.local.examples import example
+from cluster.local.local_cluster import exited
 from cluster.overview.status import overview_data
 
 SPACE: Final = "bug"

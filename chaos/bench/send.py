@@ -18,7 +18,7 @@ from chaos.bench.etcd import EtcdCluster
 from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE, Job
 from chaos.bench.measuring import Say, generate, machine
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
 
 UNLIMITED: Final = {"principal_operations_per_second": 1 << 30}
 """Settings of a secure node that one client may load as much as it can."""

@@ -33,9 +33,9 @@ from grpc import aio
 from chaos.bench import grpc_shop
 from chaos.bench.measuring import RunFailed, Say, cpu_of, machine, percentile
 from chaos.live.processes import LiveCluster
-from cluster.cli.local import environment_of_children
 from cluster.client.watch import Watch
 from cluster.examples import shop
+from cluster.local.local_cluster import environment_of_children
 from cluster.shardmap.hashing import key_hash
 
 FORMS: Final = {

@@ -27,14 +27,14 @@ from websockets.frames import Frame, Opcode
 
 from chaos.bench.measuring import Say
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
-from cluster.cli.node_secrets import FolderSecrets
 from cluster.http2 import frames
 from cluster.http2.client_connection import ClientConnection
 from cluster.http2.endpoint import DataReceived, Event, Stream
 from cluster.http2.headers import ResponseHead, literal
 from cluster.http2.limits import OF_CLIENTS
 from cluster.http2.link import Link
+from cluster.local.examples import example
+from cluster.local.node_secrets import FolderSecrets
 from cluster.session.identity import RANDOM_BYTES, new_identity
 
 SPACE: Final = "visitors"

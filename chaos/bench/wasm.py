@@ -18,9 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.measuring import machine
-from cluster.cli.compilers import build_command, esbuild_package
-from cluster.cli.new import GUESTS, Language, Template, guest_files, project_files, typescript_files
-from cluster.cli.output import CommandFailed, WrongUsage
+from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader, Loadable
 from cluster.documents.runtime import Code, Invocation
@@ -28,6 +26,8 @@ from cluster.documents.wasm.guest import Ended, Guest, Program, engine
 from cluster.documents.wasm.loading import CompiledManifest, module_of
 from cluster.gateway import npm_package
 from cluster.ids import DocumentId, Principal
+from cluster.projects.compilers import build_command, esbuild_package
+from cluster.projects.scaffold import GUESTS, Language, Template, guest_files, project_files, typescript_files
 from cluster.typescript import building
 
 NAME: Final = "tally"

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local import LocalNode
 from cluster.client import Consistency
 from cluster.ids import Position
+from cluster.local.local_cluster import LocalNode
 
 PAGE: Final = 500
 CONVERGED_TIMEOUT_S: Final = 60.0

@@ -20,12 +20,12 @@ from typing import Any, Final
 from chaos.demo.concurrent_recording import AUTHORS, Characters, ConcurrentRecording, Stroke, names_of
 from chaos.demo.run import KEY, PATIENT, SPACE, Progress, Spectator, Victim
 from chaos.live.processes import LiveCluster
-from cluster.cli.local import LocalNode
-from cluster.cli.local_commands import example
 from cluster.client import Client, Consistency, TextEditor
 from cluster.client.local_text import Splice
 from cluster.config import SHARDS_DEFAULT
 from cluster.ids import Position
+from cluster.local.examples import example
+from cluster.local.local_cluster import LocalNode
 
 FIELD: Final = "body"
 STROKES_A_SLICE: Final = 8

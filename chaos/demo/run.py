@@ -23,9 +23,9 @@ from typing import Any, Final, Protocol
 from chaos.demo.audit import Audit, audit
 from chaos.demo.recording import Patch, Recording
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
 from cluster.client import Client, PendingAnswer
 from cluster.config import SHARDS_DEFAULT
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 
 SPACE: Final = "text"

@@ -23,9 +23,9 @@ from chaos.live.processes import PRINCIPAL, LiveCluster, NotReached, until
 from chaos.live.small_disks import SmallDisk, small_disks, stay_greedy
 from chaos.live.tasks import every_second, first_of
 from chaos.live.users import Users
-from cluster.cli.output import CommandFailed
 from cluster.client import Client, PendingAnswer, connect
 from cluster.client.client import DOCUMENTS_SERVICE
+from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError, StorageFull
 from cluster.session.client_events import Settings
 from cluster.v1 import documents_pb2 as wire

@@ -17,16 +17,15 @@ from typing import Any, Final, TypeVar
 import psutil
 
 from chaos.live.pauses import Fault
-from cluster.cli.local import LocalCluster, LocalNode
-from cluster.cli.local_commands import exited, last_words
-from cluster.cli.output import CommandFailed
-from cluster.cli.reach import is_healthy
-from cluster.cli.target_cluster import way_of_local
 from cluster.client import connect
+from cluster.command_errors import CommandFailed
 from cluster.config import SHARDS_DEFAULT
 from cluster.documents.deploy.bundle import FORMAT, from_path
 from cluster.errors import ClusterError
+from cluster.local.connections import way_of_local
+from cluster.local.local_cluster import LocalCluster, LocalNode, exited, last_words
 from cluster.overview.calls import Place, ask_one
+from cluster.overview.readiness import is_healthy
 from cluster.session.client_events import Settings
 from cluster.v1 import admin_pb2
 

@@ -24,7 +24,7 @@ from chaos.live.tasks import every_second
 from chaos.live.usage import Sample, Trend, sample, trends
 from chaos.live.viewers import KEY, SPACE, Stalls
 from chaos.sim.days import ZONES, Story
-from cluster.cli.output import CommandFailed
+from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
 
 FROZEN_S: Final = 2.0

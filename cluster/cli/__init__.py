@@ -7,32 +7,25 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     lazy.py                groups that import a command's module when the command is named
     lengths.py             lengths of time, such as 30m
     standard_streams.py    text that a terminal cannot show, and closed files
-    output.py              text for people, JSON for programs, exit codes, failures and their next steps
+    output.py              text for people, JSON for programs, failures and their next steps
     tables.py              tables of any length
     target_cluster.py      which cluster a command talks to, and how it proves who acts
     reach.py               `Cluster`, by which a command calls that cluster
     target_options.py      the options that name a cluster, which all commands share
-    node_secrets.py        acts as a node of this machine
-    leader.py              calls that only the leader of a shard can answer, or that all nodes must answer
 
     demo.py play.py        `moot demo`, `moot play`
-    new.py dev.py          `moot new` and its templates/, `moot dev`
+    new.py dev.py          `moot new`, `moot dev`
     dev_supervisor.py      restarts the server of `moot dev` if it was stuck
     testkit.py             `moot testkit`
     worker.py              `moot worker`
     worker_processes.py    its processes
     project_workers.py     runs it for `moot up`
-    installed_from.py      the requirement that installs this Moot again, for new projects
     module_builder.py      builds a document in WebAssembly for `moot dev`
     wasm.py                `moot wasm build`, `check`
-    compilers.py           the commands that build modules of WebAssembly
-    javascript_module.py   joins what the compiler of JavaScript makes to one module
     local_commands.py      `moot up`, `down`, `kill`, `pause`, `restart`
-    local.py               the processes and files of a cluster on this machine
-    ports.py               free ports of this machine, and who holds the others
     local_supervisor.py    restarts nodes of `moot up` that were stuck
     local_dashboard.py     the dashboard of `moot up`
-    launcher.py            starts those processes as copies of one, which is faster
+    launcher.py            the process from which the nodes of a local cluster are forked
 
     status.py              `moot status`, `nodes`, `where`
     top.py                 `moot top`
@@ -105,5 +98,5 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     commands_page.py       prints docs/cli.md
     markdown.py            converts plain text to Markdown for generated pages
 
-No other package imports this one, except chaos/ and tests/.
+No other package imports this one, except tests/.
 """

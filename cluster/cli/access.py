@@ -7,9 +7,10 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import WrongUsage, changing, command, if_json, out, say, table
+from cluster.cli.output import changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
+from cluster.command_errors import WrongUsage
 from cluster.overview.rows import rows_of, value_of
 from cluster.overview.words import moment
 

@@ -15,7 +15,8 @@ import typer
 
 from cluster.archive.names import RESTORES, restore_name
 from cluster.archive.objects import seal
-from cluster.cli.output import WrongUsage, err
+from cluster.cli.output import err
+from cluster.command_errors import WrongUsage
 from cluster.errors import Unavailable
 from cluster.node.object_store import Created, ObjectStore
 from cluster.overview.next_steps import Unreached

@@ -8,10 +8,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import WrongUsage, changing, err, if_json, say, styled
+from cluster.cli.output import changing, err, if_json, say, styled
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.client.credentials import certificate_of
+from cluster.command_errors import WrongUsage
 from cluster.errors import InvalidRequest
 from cluster.text_files import utf8_of
 

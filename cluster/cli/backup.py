@@ -17,22 +17,9 @@ from rich.text import Text
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, shard_rows
-from cluster.cli.output import (
-    Exit,
-    Refused,
-    WrongUsage,
-    changing,
-    command,
-    err,
-    if_json,
-    out,
-    progress,
-    say,
-    styled,
-    table,
-    wants_json,
-)
+from cluster.cli.output import changing, command, err, if_json, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster
+from cluster.command_errors import Exit, Refused, WrongUsage
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import NodeId, check_node
 from cluster.overview.words import counted, moment, size

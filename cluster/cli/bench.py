@@ -9,8 +9,9 @@ from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
 
 import typer
 
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, if_json, out, progress, say, styled, table
+from cluster.cli.output import command, err, if_json, out, progress, say, styled, table
 from cluster.cli.reach import run
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.config import SHARDS_MAX
 from cluster.overview.words import counted
 

@@ -8,7 +8,8 @@ from typing import Annotated
 import typer
 
 from cluster.cli.bench import InFolder, measured
-from cluster.cli.output import AsJson, Exit, WrongUsage, command, out, say, table
+from cluster.cli.output import AsJson, command, out, say, table
+from cluster.command_errors import Exit, WrongUsage
 from cluster.overview.words import counted
 
 

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, command, err, if_json, out, progress, say, styled, table
+from cluster.cli.output import command, err, if_json, out, progress, say, styled, table
+from cluster.command_errors import Exit, WrongUsage
 from cluster.overview.words import counted
 
 if TYPE_CHECKING:

@@ -9,7 +9,8 @@ from collections.abc import Mapping, Set
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster.cli.output import Exit, WrongUsage, err, only_text, out, print_json, progress, say, table, wants_json
+from cluster.cli.output import err, only_text, out, print_json, progress, say, table, wants_json
+from cluster.command_errors import Exit, WrongUsage
 from cluster.errors import ClusterError
 from cluster.overview.words import counted
 

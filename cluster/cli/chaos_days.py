@@ -7,7 +7,8 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.chaos import Jobs
-from cluster.cli.output import Exit, WrongUsage, command, if_json, out, progress, say, styled, table
+from cluster.cli.output import command, if_json, out, progress, say, styled, table
+from cluster.command_errors import Exit, WrongUsage
 from cluster.overview.words import counted
 
 STORIES = "3-5-3, dead-node, zone-loss, rolling-restart, unwell, stolen-node, killed-while-deploying, all-new"

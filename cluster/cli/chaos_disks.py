@@ -6,7 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, command, if_json, out, progress, say, styled, table
+from cluster.cli.output import command, if_json, out, progress, say, styled, table
+from cluster.command_errors import Exit
 from cluster.overview.words import counted
 
 MIB = 1 << 20

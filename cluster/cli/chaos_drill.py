@@ -10,7 +10,8 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, command, if_json, say, styled, wants_json
+from cluster.cli.output import command, if_json, say, styled, wants_json
+from cluster.command_errors import Exit, WrongUsage
 from cluster.overview.words import counted
 
 

@@ -6,7 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, command, if_json, out, say, styled, table
+from cluster.cli.output import command, if_json, out, say, styled, table
+from cluster.command_errors import Exit, WrongUsage
 
 _ROWS = (
     ("join", "join_s_max", "s"),

@@ -13,23 +13,12 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from cluster.cli.chaos_authored import loaded, show_outcomes
-from cluster.cli.output import (
-    CommandFailed,
-    Exit,
-    WrongUsage,
-    command,
-    named_file,
-    note,
-    only_text,
-    out,
-    print_json,
-    progress,
-    say,
-    wants_json,
-)
+from cluster.cli.output import command, named_file, note, only_text, out, print_json, progress, say, wants_json
 from cluster.cli.reach import run
-from cluster.cli.target_cluster import NamedCluster, way_to
+from cluster.cli.target_cluster import way_to
 from cluster.cli.target_options import Target, chosen
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.local.connections import NamedCluster
 from cluster.overview.words import counted
 
 if TYPE_CHECKING:

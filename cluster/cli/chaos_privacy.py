@@ -9,7 +9,8 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, command, err, if_json, say
+from cluster.cli.output import command, err, if_json, say
+from cluster.command_errors import Exit, WrongUsage
 from cluster.overview.words import counted
 
 

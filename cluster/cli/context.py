@@ -9,11 +9,12 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import WrongUsage, command, if_json, out, say, styled, table
+from cluster.cli.output import command, if_json, out, say, styled, table
 from cluster.cli.target_options import DEFAULT_FOLDER
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import certificate_of, claims_of
+from cluster.command_errors import WrongUsage
 from cluster.errors import ConfigurationInvalid
 from cluster.overview.words import moment
 

@@ -16,9 +16,9 @@ import typer
 from rich.text import Text
 
 from cluster.cli.output import cannot_listen, command, print_line, say, wants_json
-from cluster.cli.ports import HOST
 from cluster.cli.reach import Cluster, run
-from cluster.cli.target_cluster import NamedCluster
+from cluster.local.connections import NamedCluster
+from cluster.local.ports import HOST
 from cluster.overview.calls import Place
 
 PORT: Final = 7481

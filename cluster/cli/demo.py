@@ -12,8 +12,9 @@ import typer
 from rich.progress import Progress, ProgressColumn, Task, TaskID, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, if_json, out, say, styled, table, wants_json
+from cluster.cli.output import command, err, if_json, out, say, styled, table, wants_json
 from cluster.cli.reach import run
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.overview.words import counted
 
 if TYPE_CHECKING:

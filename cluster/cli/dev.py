@@ -14,18 +14,8 @@ import typer
 from rich.text import Text
 
 from cluster.cli.dev_supervisor import Supervisor, supervise
-from cluster.cli.output import (
-    Exit,
-    WrongUsage,
-    cannot_listen,
-    command,
-    err,
-    if_json,
-    out,
-    print_line,
-    say,
-    wants_json,
-)
+from cluster.cli.output import cannot_listen, command, err, if_json, out, print_line, say, wants_json
+from cluster.command_errors import Exit, WrongUsage
 from cluster.documents.deploy.bundle import split_class
 from cluster.errors import InvalidBundle
 from cluster.python_support import require_supported_python

@@ -10,21 +10,10 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.output import (
-    WrongUsage,
-    changing,
-    command,
-    if_json,
-    named_file,
-    out,
-    print_line,
-    say,
-    show_json,
-    table,
-    wants_json,
-)
+from cluster.cli.output import changing, command, if_json, named_file, out, print_line, say, show_json, table, wants_json
 from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.client import Answer, Change, Client, Consistency
+from cluster.command_errors import WrongUsage
 from cluster.errors import DocumentExists
 from cluster.ids import DocumentId, Position
 from cluster.overview.words import counted

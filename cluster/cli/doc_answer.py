@@ -9,9 +9,10 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.doc import Address
-from cluster.cli.output import Refused, WrongUsage, changing, if_json, say
+from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, Who, document_of
 from cluster.client import Ask, Client
+from cluster.command_errors import Refused, WrongUsage
 from cluster.ids import DocumentId
 
 TAKEN: Final = 1_000

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.cli.output import Exit, Unreachable, command, if_json, out, say, styled, table
+from cluster.cli.output import command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
+from cluster.command_errors import Exit, Unreachable
 from cluster.errors import ClusterError
 from cluster.overview.divergences import consequence, merged_reports
 

@@ -9,8 +9,9 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.doc import Address, place
-from cluster.cli.output import Exit, command, if_json, out, say, table
+from cluster.cli.output import command, if_json, out, say, table
 from cluster.cli.reach import Cluster, Who, document_of, run
+from cluster.command_errors import Exit
 from cluster.documents.handlers.flow_status import FlowStatus, flows_in
 from cluster.errors import UnknownDocument
 from cluster.ids import DocumentId, Position

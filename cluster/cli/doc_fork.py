@@ -10,8 +10,9 @@ import typer
 from cluster.cli.doc import place
 from cluster.cli.doc_history import Source, history_of, reading, write_export
 from cluster.cli.doc_past import Epoch, Viewer, principal_named
-from cluster.cli.output import WrongUsage, changing, if_json, say
+from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, document_of
+from cluster.command_errors import WrongUsage
 from cluster.ids import DocumentId, Position
 from cluster.overview.words import counted
 from cluster.replay.timeline import at as position_at

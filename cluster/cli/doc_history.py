@@ -13,9 +13,6 @@ from rich.text import Text
 
 from cluster.cli.doc import Address, place
 from cluster.cli.output import (
-    Exit,
-    Unreachable,
-    WrongUsage,
     command,
     err,
     if_json,
@@ -33,6 +30,7 @@ from cluster.cli.output import (
 )
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.cli.space import print_failure
+from cluster.command_errors import Exit, Unreachable, WrongUsage
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import DocumentId, Position
 from cluster.overview.calls import REFUSALS, Place, ask_all

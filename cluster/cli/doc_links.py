@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.cli.doc import Address, place
-from cluster.cli.output import Exit, command, if_json, out, say, shortened, table
+from cluster.cli.output import command, if_json, out, say, shortened, table
 from cluster.cli.reach import Cluster, document_of, run
+from cluster.command_errors import Exit
 from cluster.overview.links import LinkStatus, links_of
 
 

@@ -14,21 +14,9 @@ from rich.text import Text
 
 from cluster.cli.doc import place
 from cluster.cli.doc_history import Source, history_of, reading
-from cluster.cli.output import (
-    Exit,
-    WrongUsage,
-    command,
-    if_json,
-    one_line,
-    out,
-    print_json,
-    say,
-    shortened,
-    show_json,
-    table,
-    wants_json,
-)
+from cluster.cli.output import command, if_json, one_line, out, print_json, say, shortened, show_json, table, wants_json
 from cluster.cli.reach import Cluster
+from cluster.command_errors import Exit, WrongUsage
 from cluster.errors import InvalidName
 from cluster.ids import Principal
 from cluster.overview.history import what_of

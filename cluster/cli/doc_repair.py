@@ -15,13 +15,14 @@ import typer
 from cluster.cli.doc import Address, place, position_of
 from cluster.cli.doc_history import Source, history_of, reading, warn
 from cluster.cli.doc_past import show_patch
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, say
+from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, Who, document_of, run
-from cluster.cli.target_cluster import principal_of
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.state.patch import same
 from cluster.errors import ClusterError, UnknownDocument
 from cluster.ids import DocumentId, Position, Principal
+from cluster.local.connections import principal_of
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.history import exported_history, holder_of

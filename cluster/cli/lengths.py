@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.cli.output import WrongUsage
+from cluster.command_errors import WrongUsage
 
 _SECONDS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 

@@ -12,28 +12,29 @@ from typing import Annotated, Any, Final
 import typer
 from rich.live import Live
 
-from cluster.cli.local import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode
 from cluster.cli.local_dashboard import LocalDashboard
 from cluster.cli.local_supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervised
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, if_json, note, out, print_line, say, table, wants_json
+from cluster.cli.output import command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.overview import overview
-from cluster.cli.ports import preferred
 from cluster.cli.project_workers import has_workers, project_workers
-from cluster.cli.reach import reached, run, wait_healthy
-from cluster.cli.target_cluster import principal_of, way_of_local
+from cluster.cli.reach import reached, run
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.config import SHARDS_DEFAULT, SHARDS_MAX
-from cluster.documents.deploy.bundle import from_path
-from cluster.errors import ClusterError, HandlerRefused
+from cluster.errors import ClusterError
 from cluster.ids import Principal
+from cluster.local.connections import principal_of, way_of_local
+from cluster.local.examples import deploy_examples
+from cluster.local.local_cluster import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode, exited
+from cluster.local.ports import preferred
 from cluster.overview.calls import ask_one
+from cluster.overview.readiness import wait_healthy
 from cluster.overview.status import overview_data
 from cluster.overview.words import counted
 from cluster.python_support import require_supported_python
 from cluster.v1 import admin_pb2
 
-EXAMPLES: Final = ("text", "chat", "tictactoe", "counter", "cards", "poll", "auction", "assistant", "visitors")
 HEALTHY_TIMEOUT_S: Final = 60.0
 REFRESH_S: Final = 1.0
 CONTEXT_VALID_S: Final = 365 * 86_400
@@ -154,9 +155,9 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     """Write the file by which applications reach the cluster, unless it has the present certificate, and a token that is valid
     for long enough.
     """
-    from cluster.cli.node_secrets import FolderSecrets
     from cluster.client.context_file import Context, ContextInvalid
     from cluster.client.credentials import claims_of
+    from cluster.local.node_secrets import FolderSecrets
 
     who = principal_of("")
     if not local.secure:
@@ -172,56 +173,6 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     await client.admin("AddAuthority", name=Principal.parse(who).authority, reason="moot up --secure")
     made: Any = await client.admin("CreateToken", principal=who, duration_ms=CONTEXT_VALID_S * 1000)
     Context(tuple(local.addresses), made.authority, made.token).save(local.context_path)
-
-
-def exited(local: LocalCluster) -> str:
-    """Which process has ended although it should run, with the end of its log; empty if there is none."""
-    for node in local.nodes:
-        if node.pid and local.process(node) is None:
-            code = local.exit_code(node)
-            if code == 0:
-                return f"{node.node_id} was told to stop, as `moot down` does"
-            return f"{node.node_id} exited with {code}: {last_words(local.log_path(node))}"
-    return ""
-
-
-def last_words(path: Path, lines: int = 3) -> str:
-    """The last lines of a log, where a node tells why it stopped."""
-    try:
-        text = path.read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        return f"no log in {path}"
-    return " / ".join(line.strip() for line in text.strip().splitlines()[-lines:]) + f" (log: {path})"
-
-
-async def deploy_examples(client: Client, names: tuple[str, ...] = EXAMPLES) -> list[str]:
-    """Deploy the example document types that are not deployed yet. Returns their names."""
-    present = await _spaces(client)
-    deployed = []
-    for name in names:
-        if name in present:
-            continue
-        try:
-            await client.admin("DeploySpace", space=name, bundle=from_path(example(name)).encode())
-            deployed.append(name)
-        except HandlerRefused:
-            if name not in await _spaces(client):  # else another `moot up` has deployed it meanwhile
-                raise
-    return deployed
-
-
-async def _spaces(client: Client) -> set[str]:
-    listed: Any = await client.admin("ListSpaces")
-    return {space.name for space in listed.spaces}
-
-
-def example(name: str) -> Path:
-    """The path of an example document type: a file or a package."""
-    from cluster import examples
-
-    (folder,) = examples.__path__
-    package = Path(folder) / name
-    return package if package.is_dir() else Path(folder) / f"{name}.py"
 
 
 def _pages(local: LocalCluster, node: LocalNode) -> str:

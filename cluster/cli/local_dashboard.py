@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator
 from subprocess import DEVNULL
 
 from cluster.cli.dashboard import KEY_VARIABLE, key_for, listening_at, url_of
-from cluster.cli.local import LocalCluster, environment_of_children
-from cluster.cli.target_cluster import way_of_local
+from cluster.local.connections import way_of_local
+from cluster.local.local_cluster import LocalCluster, environment_of_children
 from cluster.other_name import PACKAGE
 
 PAUSE_S = 1.0

@@ -19,7 +19,14 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from cluster.cli.local import SUPERVISOR_FILE, AddressTaken, LocalCluster, LocalNode, NoCluster, environment_of_children
+from cluster.local.local_cluster import (
+    SUPERVISOR_FILE,
+    AddressTaken,
+    LocalCluster,
+    LocalNode,
+    NoCluster,
+    environment_of_children,
+)
 from cluster.node.guard import STUCK_SIGNAL
 from cluster.node.poison import STACK_FILE, WATCHDOG_EXIT_CODE
 from cluster.own_folders import private

@@ -15,14 +15,14 @@ from tempfile import TemporaryFile
 from types import TracebackType
 from typing import Final, NamedTuple
 
-from cluster.cli.compilers import source_of
-from cluster.cli.local import environment_of_children
-from cluster.cli.output import CommandFailed, Exit
 from cluster.cli.wasm import module_of
+from cluster.command_errors import CommandFailed, Exit
 from cluster.documents.deploy.bundle import MANIFEST, document_path, source_in_typescript
 from cluster.documents.deploy.project_files import saved_files
 from cluster.errors import ClusterError
+from cluster.local.local_cluster import environment_of_children
 from cluster.other_name import PACKAGE
+from cluster.projects.compilers import source_of
 from cluster.typescript.building import build_command as typescript_command
 from cluster.typescript.building import is_typescript
 from cluster.web.development_node import DevelopmentNode

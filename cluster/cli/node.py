@@ -8,7 +8,8 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.config import ConfigurationFile, with_settings
-from cluster.cli.output import WrongUsage, without_json
+from cluster.cli.output import without_json
+from cluster.command_errors import WrongUsage
 from cluster.config import load
 from cluster.python_support import require_supported_python
 

@@ -8,13 +8,14 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.leader import check_quorum
-from cluster.cli.output import Exit, Refused, Unreachable, changing, if_json, out, print_json, say, table, wants_json
+from cluster.cli.output import changing, if_json, out, print_json, say, table, wants_json
 from cluster.cli.reach import CHANGE_TIMEOUT_S, Cluster, run
+from cluster.command_errors import Exit, Refused, Unreachable
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import first_answers, gateways
+from cluster.overview.leader import check_quorum
 from cluster.overview.rows import row_of
 from cluster.overview.words import counted, listed, numbers
 from cluster.v1 import admin_pb2

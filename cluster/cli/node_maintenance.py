@@ -12,8 +12,9 @@ import typer
 
 from cluster.cli.lengths import length_ms
 from cluster.cli.node_drain import NodeName, ask_until_answered, refused, until_left
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, if_json, say, wants_json
+from cluster.cli.output import changing, if_json, say, wants_json
 from cluster.cli.reach import Cluster, run
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.overview.calls import Place
 from cluster.overview.rows import row_of
 from cluster.overview.status import overview_data

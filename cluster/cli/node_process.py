@@ -17,7 +17,8 @@ from typing import Final, NoReturn
 import uvloop
 
 from cluster import logs
-from cluster.cli.output import CommandFailed, Exit, err, failure_of, report
+from cluster.cli.output import err, failure_of, report
+from cluster.command_errors import CommandFailed, Exit
 from cluster.config import NodeConfig
 from cluster.errors import ClusterError, OperatorError, Overloaded, StorageError, StorageFull, Unavailable
 from cluster.logs import log_event

@@ -10,8 +10,9 @@ from typing import Any
 
 from rich.text import Text
 
-from cluster.cli.output import Exit, Refused, Unreachable, if_json, out, state, styled, table
+from cluster.cli.output import if_json, out, state, styled, table
 from cluster.cli.reach import run
+from cluster.command_errors import Exit, Refused, Unreachable
 from cluster.errors import ClusterError, UnknownNode
 from cluster.overview.calls import Place, ask_all
 from cluster.overview.gateways import gateways

@@ -7,7 +7,8 @@ from typing import Any, Final
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from cluster.cli.output import START_NODES, CommandFailed, Exit, Unreachable, sign, state, styled, table
+from cluster.cli.output import sign, state, styled, table
+from cluster.command_errors import START_NODES, CommandFailed, Exit, Unreachable
 from cluster.overview.words import counted, duration, numbers, size
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}

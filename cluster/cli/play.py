@@ -16,9 +16,10 @@ import psutil
 import typer
 from rich.text import Text
 
-from cluster.cli.output import CommandFailed, WrongUsage, cannot_listen, command, note, out, print_line, say, wants_json
-from cluster.cli.ports import HOST
+from cluster.cli.output import cannot_listen, command, note, out, print_line, say, wants_json
 from cluster.cli.reach import run
+from cluster.command_errors import CommandFailed, WrongUsage
+from cluster.local.ports import HOST
 from cluster.python_support import require_supported_python
 
 PORT: Final = 7470

@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from cluster.cli.local import LocalCluster, environment_of_children
 from cluster.cli.worker import GRACE_S
+from cluster.local.local_cluster import LocalCluster, environment_of_children
 from cluster.other_name import PACKAGE
 from cluster.text_files import text_of
 from cluster.workers.loading import worker_files

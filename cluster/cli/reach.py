@@ -8,23 +8,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Sequence
 from typing import Annotated, Any, Final, TypeVar
 
 import typer
 import uvloop
 
-from cluster.cli.local import AddressTaken, forget_removed
-from cluster.cli.output import CommandFailed, Exit, Unreachable, WrongUsage
-from cluster.cli.target_cluster import NamedCluster, checked_principal, way_to
+from cluster.cli.target_cluster import way_to
 from cluster.cli.target_options import Target
 from cluster.client import Client, connect
 from cluster.client.proxies import proxy_for
+from cluster.command_errors import Unreachable, WrongUsage
 from cluster.errors import ClusterError, InvalidName, Unavailable
 from cluster.ids import DocumentId
+from cluster.local.connections import NamedCluster, checked_principal
+from cluster.local.local_cluster import AddressTaken, forget_removed
 from cluster.overview.calls import REFUSALS, Place, ask_all, ask_one
-from cluster.overview.words import counted
 from cluster.transport.dialling import dial
 
 OPEN_TIMEOUT_MS: Final = 2_000
@@ -203,63 +202,3 @@ async def ask_first(places: Sequence[Place], method: str, *, but_not: str = "", 
     if refused is not None:
         raise refused
     raise Unreachable(f"no node answered ({'; '.join(tried)})", "look: moot status; or name another node by --address")
-
-
-async def is_healthy(addresses: Sequence[Place]) -> str:
-    """The first problem that is found; empty if every node answers and reports a healthy cluster with all nodes alive.
-
-    It stops at the first problem, because it is called again and again while nodes start, and answers slow them down.
-    """
-
-    async def one(address: Place) -> str:
-        try:
-            status = await ask_one(address, "GetStatus")
-        except ClusterError as error:
-            return f"{address} does not answer: {error.message}"
-        own = address.way.cluster_id
-        if own and status.cluster_id != own:
-            return f"{address} belongs to another cluster, {status.cluster_id}"
-        if status.nodes_alive < status.nodes_total:
-            return f"{status.node_id} sees {status.nodes_alive} of {counted(status.nodes_total, 'node')}"
-        for lagging in status.replicas_lagging:
-            return f"{lagging.node_id} lacks entries of shard {lagging.shard_id}, which {status.node_id} leads"
-        for problem in status.peer_problems:
-            return f"{status.node_id} and {problem.node_id} do not understand each other: {problem.why}"
-        if not status.healthy and not status.shards_leaderless and not status.shards_under_replicated:
-            return f"{status.node_id} has not learned yet what the cluster decided"
-        if not status.healthy:
-            return f"{status.node_id} sees shards {list(status.shards_leaderless)} without a leader"
-        if status.shard_map_version < 1:
-            return f"{status.node_id} has no shard map yet"
-        return ""
-
-    for address in addresses:
-        trouble = await one(address)
-        if trouble:
-            return trouble
-    return ""
-
-
-async def wait_healthy(addresses: Sequence[Place], timeout_s: float, *, dead: Callable[[], str]) -> None:
-    """Wait until the cluster is healthy. Raises CommandFailed when the time is up.
-
-    dead: says why waiting is useless (a node has exited), or nothing. Raises CommandFailed then, too.
-    """
-    deadline = time.monotonic() + timeout_s
-    while True:
-        trouble = await is_healthy(addresses)
-        end = dead()
-        if end:
-            raise CommandFailed(
-                end, state="other nodes go on", next_step="read its log", code=Exit.OPERATOR, reason="NODE_EXITED"
-            )
-        if not trouble:
-            return
-        if time.monotonic() >= deadline:
-            raise CommandFailed(
-                f"not healthy within {timeout_s:.0f} s: {trouble}",
-                state="the nodes go on",
-                next_step="moot status shows more; each node says why in its node.log",
-                reason="NOT_HEALTHY",
-            )
-        await asyncio.sleep(0.1)

@@ -10,9 +10,10 @@ import typer
 
 from cluster.cli.authority import Reason
 from cluster.cli.config import ConfigurationFile
-from cluster.cli.output import Exit, WrongUsage, changing, command, if_json, say, without_json
+from cluster.cli.output import changing, command, if_json, say, without_json
 from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.target_options import chosen
+from cluster.command_errors import Exit, WrongUsage
 from cluster.config import load
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.overview.rows import row_of

@@ -9,14 +9,15 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.leader import Lost, ShardLeader, lost_quorums, way_out
-from cluster.cli.output import Exit, Unreachable, changing, command, if_json, out, say, state, styled, table
+from cluster.cli.output import changing, command, if_json, out, say, state, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.cli.status import replicas_cell, shard_row
+from cluster.command_errors import Exit, Unreachable
 from cluster.errors import ClusterError
 from cluster.overview import isolation
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
+from cluster.overview.leader import Lost, ShardLeader, lost_quorums, way_out
 from cluster.overview.rows import row_of, value_of
 from cluster.overview.status import overview_data
 from cluster.overview.words import numbers

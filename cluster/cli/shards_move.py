@@ -17,12 +17,13 @@ import typer
 from rich.live import Live
 from rich.text import Text
 
-from cluster.cli.leader import ShardLeader
-from cluster.cli.output import CommandFailed, WrongUsage, changing, if_json, note, out, say, styled, wants_json
+from cluster.cli.output import changing, if_json, note, out, say, styled, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import ShardNumber
+from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
+from cluster.overview.leader import ShardLeader
 from cluster.overview.rows import value_of
 from cluster.overview.words import counted, duration
 

@@ -6,11 +6,12 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.leader import lost_quorums
-from cluster.cli.output import CommandFailed, Exit, changing, command, if_json, out, say, state, table, wants_json
+from cluster.cli.output import changing, command, if_json, out, say, state, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.cli.shards import tell_lost_quorums
+from cluster.command_errors import CommandFailed, Exit
 from cluster.errors import NotLeader
+from cluster.overview.leader import lost_quorums
 from cluster.overview.rows import row_of
 from cluster.overview.words import counted, duration, numbers
 

@@ -15,21 +15,9 @@ import typer
 from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.backup_plan import say_unarchived
-from cluster.cli.output import (
-    CommandFailed,
-    Refused,
-    WrongUsage,
-    changing,
-    if_json,
-    in_terminal,
-    out,
-    progress,
-    say,
-    styled,
-    table,
-    wants_json,
-)
+from cluster.cli.output import changing, if_json, in_terminal, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
+from cluster.command_errors import CommandFailed, Refused, WrongUsage
 from cluster.errors import InvalidRequest, NothingSurvives
 from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import Place, ask_one

@@ -13,13 +13,14 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.leader import ShardLeader, check_quorum
-from cluster.cli.output import CommandFailed, WrongUsage, changing, if_json, note, say
+from cluster.cli.output import changing, if_json, note, say
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.cli.shards import ShardNumber
+from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
+from cluster.overview.leader import ShardLeader, check_quorum
 from cluster.overview.rows import row_of
 from cluster.overview.words import counted, duration, size
 from cluster.shardmap.hashing import HASH_SPACE, key_hash

@@ -6,8 +6,9 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.output import Exit, Unreachable, command, if_json, say
+from cluster.cli.output import command, if_json, say
 from cluster.cli.reach import Cluster, run
+from cluster.command_errors import Exit, Unreachable
 from cluster.errors import ClusterError
 from cluster.overview.calls import ask_all
 from cluster.overview.findings import DOCUMENTS_AHEAD_MS_MAX

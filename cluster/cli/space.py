@@ -8,8 +8,9 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from cluster.cli.output import Exit, WrongUsage, command, if_json, out, say, styled, table
+from cluster.cli.output import command, if_json, out, say, styled, table
 from cluster.cli.reach import Cluster, run
+from cluster.command_errors import Exit, WrongUsage
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import check_space
 from cluster.overview.rows import row_of, rows_of

@@ -9,9 +9,10 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from cluster.cli.output import WrongUsage, command, out, print_json, print_line, say, shortened, styled, table, wants_json
+from cluster.cli.output import command, out, print_json, print_line, say, shortened, styled, table, wants_json
 from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
+from cluster.command_errors import WrongUsage
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
 from cluster.overview.words import counted
 from cluster.session.operations import Counted, Found

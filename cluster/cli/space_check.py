@@ -15,9 +15,10 @@ from typing import Any, Final
 import msgspec
 from rich.text import Text
 
-from cluster.cli.output import Exit, if_json, out, progress, say, shortened_apart, styled, table
+from cluster.cli.output import if_json, out, progress, say, shortened_apart, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.client import Client
+from cluster.command_errors import Exit
 from cluster.documents.deploy.link_check import BrokenLink, broken_links, may_link, sources_of
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.send_check import BrokenMessage, broken_messages, may_send, targets_of

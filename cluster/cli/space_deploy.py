@@ -8,22 +8,12 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import (
-    CommandFailed,
-    Exit,
-    WrongUsage,
-    changing,
-    if_json,
-    in_terminal,
-    print_json,
-    say,
-    styled,
-    wants_json,
-)
+from cluster.cli.output import changing, if_json, in_terminal, print_json, say, styled, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.cli.space_check import check_code, say_doubts
 from cluster.client import Client
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, format_of, from_path
 from cluster.errors import Applied, ClusterError, CodeMissing, OutcomeUnknown, Unavailable, UnknownSpace
 from cluster.overview.rows import row_of

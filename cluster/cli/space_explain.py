@@ -10,7 +10,8 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import Exit, WrongUsage, command, out, print_json, say, styled, table, wants_json
+from cluster.cli.output import command, out, print_json, say, styled, table, wants_json
+from cluster.command_errors import Exit, WrongUsage
 from cluster.documents.deploy.in_typescript import IN_TYPESCRIPT
 from cluster.documents.deploy.lint_explanations import EXPLANATIONS, GROUPS, Explanation, whole
 from cluster.typescript.building import is_typescript

@@ -16,11 +16,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import Exit, Refused, changing, if_json, progress, say, styled
+from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.reach import Cluster, reached, run
 from cluster.cli.space import SpaceName, checked_space, plan_text
-from cluster.cli.target_cluster import NamedCluster, way_of_node
 from cluster.client import Client
+from cluster.command_errors import Exit, Refused
 from cluster.errors import (
     ClusterError,
     DocumentExists,
@@ -30,6 +30,7 @@ from cluster.errors import (
     TooLarge,
     UnknownSpace,
 )
+from cluster.local.connections import NamedCluster, way_of_node
 from cluster.overview.words import counted
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 

@@ -12,11 +12,12 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.cli.output import Exit, changing, if_json, progress, say, styled
+from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
 from cluster.cli.space_fork import AT_ONCE, PAGE, ask_patiently, in_use, standing_in, used_record
 from cluster.client import Client
+from cluster.command_errors import Exit
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program
 from cluster.documents.state.operator_patch import OPERATIONS_MAX

@@ -8,9 +8,10 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import WrongUsage, changing, if_json, out, say, table
+from cluster.cli.output import changing, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
+from cluster.command_errors import WrongUsage
 from cluster.errors import UnknownSpace
 from cluster.overview.rows import rows_of
 from cluster.overview.words import moment

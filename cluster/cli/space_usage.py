@@ -9,9 +9,10 @@ import typer
 from rich.text import Text
 
 from cluster.cli.authority import Reason
-from cluster.cli.output import WrongUsage, changing, command, if_json, out, say, table
+from cluster.cli.output import changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
+from cluster.command_errors import WrongUsage
 from cluster.overview.rows import row_of, value_of
 from cluster.overview.status import PATIENT_S
 from cluster.overview.words import moment

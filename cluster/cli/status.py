@@ -11,10 +11,11 @@ import typer
 from rich.console import RenderableType
 from rich.live import Live
 
-from cluster.cli.local import LocalCluster
-from cluster.cli.output import Exit, command, if_json, out, print_json, print_line, say, state, styled, table, wants_json
+from cluster.cli.output import command, if_json, out, print_json, print_line, say, state, styled, table, wants_json
 from cluster.cli.overview import not_shown, overview
 from cluster.cli.reach import Cluster, document_of, run
+from cluster.command_errors import Exit
+from cluster.local.local_cluster import LocalCluster
 from cluster.overview.calls import Place
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.rows import value_of

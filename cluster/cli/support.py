@@ -10,8 +10,9 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.output import WrongUsage, command, if_json, say
+from cluster.cli.output import command, if_json, say
 from cluster.cli.reach import Cluster, run
+from cluster.command_errors import WrongUsage
 from cluster.overview.support import support_files
 from cluster.own_folders import private
 

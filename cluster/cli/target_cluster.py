@@ -15,47 +15,19 @@ So a command in the folder of a local cluster does not reach another one by acci
 
 from __future__ import annotations
 
-import getpass
 import os
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
-from cluster.cli.local import LocalCluster, NoCluster
-from cluster.cli.output import Unreachable, WrongUsage
 from cluster.cli.target_options import DEFAULT_FOLDER, Target
 from cluster.client.context_file import Context, check_address
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Token, certificate_of, from_command
-from cluster.errors import ConfigurationInvalid, InvalidName
-from cluster.ids import Principal
-from cluster.overview.calls import Way
-
-LOCAL_NAME: Final = "localhost"
-"""Every node has a certificate of the cluster for this name, also if others get one of a public authority."""
-
-
-@dataclass(frozen=True, slots=True)
-class NamedCluster(Way):
-    """The cluster that a command names. local: if it is one of `moot up`."""
-
-    local: LocalCluster | None = None
-
-    @property
-    def cluster_id(self) -> str:
-        """The identity that the cluster must have; empty if it is not known."""
-        return self.local.cluster_id if self.local is not None else ""
-
-    def check(self, address: str) -> None:
-        """Raises AddressTaken if another program answers where a node of this local cluster did."""
-        if self.local is not None:
-            self.local.check_address(address)
-
-
-def _by_name(who: str) -> Mapping[str, Any]:
-    """A plain cluster believes the name."""
-    return {"principal": who or principal_of("")}
+from cluster.command_errors import Unreachable, WrongUsage
+from cluster.errors import ConfigurationInvalid
+from cluster.local.connections import NamedCluster, by_name, principal_of, way_of_local, way_of_node
+from cluster.local.local_cluster import LocalCluster, NoCluster
 
 
 def way_to(target: Target) -> NamedCluster:
@@ -95,7 +67,7 @@ def _way_of_options(listed: Sequence[str], target: Target) -> NamedCluster:
     if not target.token_command:
         if target.ca:
             raise WrongUsage("--ca is for a secure cluster, which wants a token too", next_step="add --token-command")
-        return NamedCluster(listed, _by_name)
+        return NamedCluster(listed, by_name)
     return NamedCluster(listed, _by_token(from_command(target.token_command), certificate_of(target.ca) if target.ca else ""))
 
 
@@ -108,45 +80,3 @@ def _by_token(token: Token, ca: str) -> Callable[[str], Mapping[str, Any]]:
         return {"token": token, "ca": ca}
 
     return proof
-
-
-def way_of_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> NamedCluster:
-    """The way to the cluster of a node on this machine. Commands act as that node. Raises WrongUsage."""
-    from cluster.cli.node_secrets import NodeSecrets
-
-    node = NodeSecrets(data_dir)
-    if node.secrets is None:
-        return NamedCluster(listed or node.addresses, _by_name)
-    trusted = {"ca": node.secrets.authority.certificate_pem.decode(), "server_name": LOCAL_NAME}
-    if ca:
-        trusted = {"ca": certificate_of(ca)}
-    return NamedCluster(listed or node.addresses, lambda who: {"token": node.token(who), **trusted})
-
-
-def way_of_local(local: LocalCluster) -> NamedCluster:
-    """The way to a cluster of `moot up`. If it is secure, commands act as one of its nodes."""
-    if not local.secure:
-        return NamedCluster(local.addresses, _by_name, local)
-    from cluster.cli.node_secrets import FolderSecrets
-
-    secrets = FolderSecrets(local)
-    return NamedCluster(local.addresses, lambda who: {"token": secrets.token(who), "ca": secrets.authority}, local)
-
-
-def principal_of(given: str) -> str:
-    """The principal that a command acts as in a plain cluster. Raises CommandFailed for a text that is not a principal."""
-    if not given:
-        try:
-            given = f"{getpass.getuser()}@local"
-        except (KeyError, OSError):
-            given = "operator@local"
-    return checked_principal(given)
-
-
-def checked_principal(who: str) -> str:
-    """The text, if it is a principal. Raises WrongUsage."""
-    try:
-        Principal.parse(who)
-    except InvalidName as error:
-        raise WrongUsage(error.message, next_step="for example --as alice@acme") from None
-    return who

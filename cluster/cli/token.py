@@ -9,10 +9,11 @@ import typer
 
 from cluster.cli.authority import Reason
 from cluster.cli.lengths import length_ms
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, changing, command, if_json, note, say
+from cluster.cli.output import changing, command, if_json, note, say
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.client.context_file import Context
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.overview.words import moment
 
 SUFFIX: Final = ".toml"

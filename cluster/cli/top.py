@@ -12,9 +12,10 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from cluster.cli.output import Exit, command, if_json, out, styled, table, wants_json
+from cluster.cli.output import command, if_json, out, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.cli.tables import Rows
+from cluster.command_errors import Exit
 from cluster.overview.busy import KINDS, busy_data
 from cluster.overview.calls import Place
 from cluster.overview.next_steps import Unreached

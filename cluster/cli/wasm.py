@@ -10,10 +10,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.compilers import build_command, source_of
-from cluster.cli.output import WrongUsage, command, if_json, out, say
+from cluster.cli.output import command, if_json, out, say
+from cluster.command_errors import WrongUsage
 from cluster.documents.deploy.bundle import MANIFEST, PACKAGE_JSON, document_path, from_path, source_in_typescript
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.projects.compilers import build_command, source_of
 from cluster.text_files import text_of
 from cluster.typescript.building import build_command as typescript_command
 

@@ -14,16 +14,17 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import CommandFailed, Exit, WrongUsage, command, err, failure_of, print_line, report, say, wants_json
+from cluster.cli.output import command, err, failure_of, print_line, report, say, wants_json
 from cluster.cli.reach import Cluster, reached, run
 from cluster.cli.standard_streams import lost_if_refused
-from cluster.cli.target_cluster import NamedCluster
 from cluster.cli.worker_processes import LOOK_S, Supervisor
 from cluster.client import Client
 from cluster.client.credentials import claims_of
 from cluster.client.working import Working
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.ids import check_space
+from cluster.local.connections import NamedCluster
 from cluster.workers.calls import traceback_of
 from cluster.workers.functions import Function
 from cluster.workers.loading import Project, load, worker_files

@@ -14,6 +14,8 @@ history.py      the history of one document with its code, ready to be run again
 links.py        what a document has of others, and why something is missing
 recovery.py     the procedure of `moot shards recover`
 recovery_messages.py  its messages to and from nodes
+readiness.py    whether a cluster is healthy, and waiting until it is
+leader.py       calls that only the leader of a shard can serve
 gateways.py     finds a way to every node, from some addresses
 calls.py        one call to one node
 next_steps.py   what a person can do about an error

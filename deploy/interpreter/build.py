@@ -18,7 +18,7 @@ from typing import Final
 
 import zstandard
 
-from cluster.cli.javascript_module import EXPORTED, joined, parts_of
+from cluster.projects.javascript_module import EXPORTED, joined, parts_of
 
 HERE: Final = Path(__file__).parent
 PROGRAMS: Final = HERE / "node_modules" / ".bin"

@@ -22,8 +22,8 @@ from rich.console import Console
 from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
-from cluster.cli.local import environment_of_children
 from cluster.cli.overview import overview
+from cluster.local.local_cluster import environment_of_children
 from cluster.overview.findings import findings
 
 RECORDING: Final = Path(__file__).with_name("recording.json")

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local import environment_of_children
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
+from cluster.local.local_cluster import environment_of_children
 from tests.web.browser import CHROMIUM, Tab, browsing
 
 HERE: Final = Path(__file__).parent

@@ -20,8 +20,8 @@ from unittest.mock import patch
 from typer.testing import CliRunner
 
 from cluster.cli.app import app
-from cluster.cli.launcher import Launcher
-from cluster.cli.ports import choose_ports
+from cluster.local.launcher import Launcher
+from cluster.local.ports import choose_ports
 from cluster.overview import calls, gateways
 
 ROOT = Path(__file__).parents[2]

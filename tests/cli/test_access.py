@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
 from cluster.client.context_file import Context
+from cluster.command_errors import Exit
 from cluster.errors import InvalidRequest
 from cluster.security.certificates import CertificateAuthority
 from tests.cli.scripted import ScriptedNode, typed

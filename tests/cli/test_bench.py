@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.cli.bench import _show_send
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from tests.cli.terminal import called
 
 SENT: dict[str, Any] = {

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from tests.cli.terminal import called
 
 pytestmark = pytest.mark.slow

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.local import SUPERVISOR_FILE, LocalCluster
-from cluster.cli.local_commands import EXAMPLES
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
+from cluster.local.examples import EXAMPLES
+from cluster.local.local_cluster import SUPERVISOR_FILE, LocalCluster
 from tests.cli.terminal import Finished, called, environment, moot, own_ports, patience, until
 
 pytestmark = pytest.mark.slow

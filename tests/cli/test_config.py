@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster import config
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from tests.cli.terminal import called
 
 

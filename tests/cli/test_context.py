@@ -14,14 +14,14 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.local import LocalCluster
-from cluster.cli.output import Exit
 from cluster.cli.target_cluster import way_to
 from cluster.cli.target_options import Target
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
+from cluster.command_errors import Exit
 from cluster.config import InitialNode
 from cluster.ids import NodeId
+from cluster.local.local_cluster import LocalCluster
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.security.secrets import Secrets, SecretsFolder
 from tests.cli.scripted import ScriptedNode, scripted

@@ -15,8 +15,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.cli.local import LocalCluster
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
+from cluster.local.local_cluster import LocalCluster
 from tests.cli.terminal import called, environment, until
 
 pytestmark = pytest.mark.slow

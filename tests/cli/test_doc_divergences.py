@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import Unavailable
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.test_status import well

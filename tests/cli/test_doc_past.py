@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.examples.cards import Cards
 from cluster.examples.poll import Poll
 from cluster.overview.history import what_of

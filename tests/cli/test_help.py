@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 import cluster
 from cluster.cli.app import COMMANDS, app
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from tests.cli import terminal
 from tests.cli.terminal import environment
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import Unavailable
 from tests.cli.scripted import ScriptedNode, scripted, typed
 

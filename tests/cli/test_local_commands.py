@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.cli.local_commands import deploy_examples
 from cluster.errors import HandlerRefused
+from cluster.local.examples import deploy_examples
 
 
 class Spaces:

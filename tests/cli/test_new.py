@@ -18,10 +18,10 @@ import pytest
 from typer.testing import CliRunner
 
 from cluster.cli.app import app
-from cluster.cli.new import GUESTS, Language, Template, guest_files, project_files
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
+from cluster.projects.scaffold import GUESTS, Language, Template, guest_files, project_files
 from cluster.simulate.importing import load
 from tests.cli.terminal import called, environment, finished, moot
 from tests.project.test_docs import ROOT, blocks

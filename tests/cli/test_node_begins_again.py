@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.other_name import PACKAGE
 from tests.cli.terminal import environment
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.cli import node_drain
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import InvalidRequest, OutcomeUnknown, StaleRegistry, UnknownNode
 from cluster.overview.calls import Place, ask_one
 from tests.cli.scripted import Said, ScriptedNode, scripted, typed

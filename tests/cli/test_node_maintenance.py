@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.cli.lengths import length_ms
-from cluster.cli.output import CommandFailed, Exit
+from cluster.command_errors import CommandFailed, Exit
 from cluster.errors import Unavailable, UnderMaintenance
 from tests.cli.scripted import ScriptedNode
 from tests.cli.terminal import Finished, called

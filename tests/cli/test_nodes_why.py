@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import UnknownNode
 from tests.cli.scripted import scripted, typed
 

@@ -16,8 +16,9 @@ from typer.testing import CliRunner
 from cluster import errors
 from cluster.cli import output
 from cluster.cli.app import app
-from cluster.cli.output import Exit, _with_names, err, failure_of, one_line, out, report, say, shortened_apart, table
+from cluster.cli.output import _with_names, err, failure_of, one_line, out, report, say, shortened_apart, table
 from cluster.cli.tables import LONG_ROWS
+from cluster.command_errors import Exit
 from cluster.errors import Applied, ClusterError
 from cluster.overview.next_steps import NEXT_STEPS
 from cluster.overview.words import counted
@@ -26,6 +27,20 @@ from tests.cli.terminal import ROOT, called, environment, own_ports
 
 runner = CliRunner(env={"MOOT_ADDRESS": "", "COLUMNS": "200"})
 NOBODY = "127.0.0.1:1"
+
+COMMAND_SOURCES = [
+    path
+    for pattern in (
+        "cli/*.py",
+        "local/*.py",
+        "projects/*.py",
+        "overview/leader.py",
+        "overview/readiness.py",
+        "command_errors.py",
+    )
+    for path in (ROOT / "cluster").glob(pattern)
+]
+"""The modules that write the messages of commands."""
 
 
 @pytest.mark.parametrize(
@@ -167,7 +182,7 @@ def test_no_command_writes_a_plural_after_a_number_that_may_be_one() -> None:
     nouns = r" (bytes|changes|commands|documents|entries|events|messages|nodes|places|positions|replicas|seeds|shards|times)\b"
     found = [
         f"{path.name}:{value.lineno}: {ast.unparse(value)} {ast.unparse(after)}"
-        for path in (ROOT / "cluster" / "cli").glob("*.py")
+        for path in COMMAND_SOURCES
         for text in ast.walk(ast.parse(path.read_text()))
         if isinstance(text, ast.JoinedStr)
         for value, after in zip(text.values, text.values[1:], strict=False)
@@ -264,7 +279,7 @@ def test_no_output_reads_markup(capsys: pytest.CaptureFixture[str]) -> None:
     out.print(text)
     err.print(text)
     assert tuple(capsys.readouterr()) == (f"{text}   {text}\n{text}\n", f"{text}\n")
-    assert [path.name for path in (ROOT / "cluster" / "cli").glob("*.py") if "[/" in path.read_text()] == []
+    assert [path.name for path in COMMAND_SOURCES if "[/" in path.read_text()] == []
 
 
 async def test_no_text_of_others_commands_the_terminal(node: ScriptedNode, tmp_path: Path) -> None:

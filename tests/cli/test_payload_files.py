@@ -9,7 +9,7 @@ import pytest
 
 from cluster.cli.doc import _payload
 from cluster.cli.doc_repair import _operations
-from cluster.cli.output import WrongUsage
+from cluster.command_errors import WrongUsage
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

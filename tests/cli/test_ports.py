@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.ports import preferred
+from cluster.local.ports import preferred
 
 NEAR = 7400
 

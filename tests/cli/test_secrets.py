@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import ClusterError, OutcomeUnknown, Unauthenticated
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.security.secrets import Secrets, SecretsFolder

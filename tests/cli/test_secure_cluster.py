@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.local import LocalCluster
-from cluster.cli.output import Exit
 from cluster.client import connect
+from cluster.command_errors import Exit
 from cluster.errors import Unauthenticated
+from cluster.local.local_cluster import LocalCluster
 from tests.cli.terminal import called, moot
 
 pytestmark = pytest.mark.slow

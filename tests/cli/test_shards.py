@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from cluster.cli import shards_move
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import ChangePending, InvalidRequest, InvalidSplit, NotLeader, OutcomeUnknown, Unavailable
 from cluster.shardmap.hashing import key_hash
 from tests.cli.scripted import ScriptedNode, scripted, typed

@@ -9,9 +9,9 @@ import pytest
 
 from cluster.cli import shards_recover
 from cluster.cli.archive_place import ArchivePlace
-from cluster.cli.local import LocalCluster
-from cluster.cli.output import Exit, WrongUsage
 from cluster.cli.shards_recover import _archive_of
+from cluster.command_errors import Exit, WrongUsage
+from cluster.local.local_cluster import LocalCluster
 from tests.cli.scripted import ScriptedNode
 from tests.cli.terminal import called
 

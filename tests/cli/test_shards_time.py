@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import InvalidRequest
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import called

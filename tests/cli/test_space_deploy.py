@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from cluster.cli import space_deploy
-from cluster.cli.output import CommandFailed, Exit, failure_of
+from cluster.cli.output import failure_of
 from cluster.cli.space_check import print_differences
 from cluster.cli.space_deploy import plan_of
+from cluster.command_errors import CommandFailed, Exit
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle, OutcomeUnknown, PermissionDenied, UnknownSpace

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from cluster.cli import space_fork
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.config import InitialNode
 from cluster.errors import DocumentExists, OutcomeUnknown, TooLarge, UnknownSpace
 from cluster.examples.poll import Poll

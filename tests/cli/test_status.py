@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.output import Exit
 from cluster.cli.overview import not_shown
 from cluster.client import HandshakeFailed
+from cluster.command_errors import Exit
 from cluster.errors import NotLeader, PermissionDenied, Unavailable
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.findings import MEMORY_FREE_LOW, findings

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.cli import top
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.overview.busy import added_up
 from cluster.overview.next_steps import Unreached
 from tests.cli.terminal import called

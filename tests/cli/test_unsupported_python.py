@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from tests.cli.scripted import scripted
 from tests.cli.terminal import environment
 from tests.cli.test_status import well

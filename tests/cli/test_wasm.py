@@ -11,10 +11,11 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.cli import compilers, wasm
+from cluster.cli import wasm
 from cluster.cli.module_builder import ModuleBuilder
-from cluster.cli.new import GUESTS, TEMPLATES, Language
-from cluster.cli.output import WrongUsage
+from cluster.command_errors import WrongUsage
+from cluster.projects import compilers
+from cluster.projects.scaffold import GUESTS, TEMPLATES, Language
 from cluster.wasm.binary import COMPONENT
 from cluster.web.development_node import DevelopmentNode
 from tests.cli.terminal import called, finished

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.cli.output import Exit
 from cluster.cli.worker import _stop
+from cluster.command_errors import Exit
 
 
 def test_only_ctrl_c_cuts_the_end_short(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import EXAMPLES, example
+from cluster.local.examples import EXAMPLES, example
 from tests.end_to_end.clusters import kept_running
 
 

@@ -11,7 +11,7 @@ from msgspec import to_builtins
 import cluster.examples.leaderboard
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import InvalidRequest
 from tests.end_to_end.clusters import run_moot
 

@@ -13,7 +13,7 @@ from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
 from cluster.archive.logs import decode_log
 from cluster.archive.names import FILES, LOGS
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
 from cluster.node.object_store import ObjectStore
 from cluster.security.archive_keys import ArchiveKeys, KeyMissing
 from tests.cli.terminal import called

@@ -8,9 +8,9 @@ import grpc
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
 from cluster.client import Blob
 from cluster.errors import InvalidRequest, TooLarge, UnknownBlob
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 from cluster.session.operations import Consistency
 from cluster.v1 import documents_pb2 as wire

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
-from cluster.cli.local_commands import example
 from cluster.client import Client, Watch
 from cluster.ids import Position
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 
 NAMES = ("ann@acme", "ben@acme", "cleo@acme", "dan@acme")

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.launcher import Launcher
-from cluster.cli.local import LocalNode
-from cluster.cli.local_commands import example
-from cluster.cli.output import Exit
 from cluster.client import Client
+from cluster.command_errors import Exit
 from cluster.durable_files import replace_file
+from cluster.local.examples import example
+from cluster.local.launcher import Launcher
+from cluster.local.local_cluster import LocalNode
 from tests.cli.terminal import Finished, called
 
 HOUR_S = 3600
@@ -42,7 +42,7 @@ def _settable_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterato
     (tmp_path / "sitecustomize.py").write_text(SETTABLE_CLOCK)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     with closing(Launcher()) as own:  # the usual one has the true clock, and so have its copies
-        monkeypatch.setattr("cluster.cli.local.LAUNCHER", own)
+        monkeypatch.setattr("cluster.local.local_cluster.LAUNCHER", own)
         yield
 
 

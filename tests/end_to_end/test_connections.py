@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster
-from cluster.cli.local_commands import example
 from cluster.client import Watch, connect
 from cluster.examples.lobby import Full
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 from tests.end_to_end.clusters import moot_tells
 

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli import local
-from cluster.cli.launcher import Launcher
-from cluster.cli.local import LocalNode
-from cluster.cli.local_commands import example
+from cluster.local import local_cluster
+from cluster.local.examples import example
+from cluster.local.launcher import Launcher
+from cluster.local.local_cluster import LocalNode
 from cluster.session.client_events import Settings
 from tests.end_to_end.clusters import kept_running
 
@@ -245,7 +245,7 @@ async def test_a_leader_whose_disk_hangs_is_replaced_and_comes_back(
     monkeypatch.setenv("LD_PRELOAD", str(hanging_disks))
     own = Launcher()  # the usual one began without that library
     request.addfinalizer(own.close)
-    monkeypatch.setattr(local, "LAUNCHER", own)
+    monkeypatch.setattr(local_cluster, "LAUNCHER", own)
     async with LiveCluster(folder, shards=1, settings={"fsync_mode": fsync_mode}) as live:
         await live.deploy("counter", example("counter"))
         totals = await begun(live, "hang", 5)

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local_commands import example
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import DocumentFrozen
 from cluster.ids import Position
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import called

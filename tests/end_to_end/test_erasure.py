@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import DocumentDeleted
 from tests.end_to_end.clusters import moot_prints
 

@@ -12,8 +12,8 @@ import pytest
 import chaos.sim.documents
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
-from cluster.cli.output import Exit
 from cluster.client import Client
+from cluster.command_errors import Exit
 from tests.end_to_end.clusters import run_moot
 from tests.gateway.serving import eventually
 from tests.project.test_docs import blocks

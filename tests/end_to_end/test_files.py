@@ -16,8 +16,8 @@ import pytest
 from rocksdict import AccessType, Rdict
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local import LocalNode
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
+from cluster.local.local_cluster import LocalNode
 from cluster.session.client_events import Settings
 from cluster.storage import keys
 from cluster.storage.engine import Family

@@ -13,8 +13,8 @@ import pytest
 from chaos.live.full_disks import fill_disks
 from chaos.live.processes import LiveCluster, until
 from chaos.live.small_disks import SmallDisk
-from cluster.cli.local_commands import example
-from cluster.cli.output import CommandFailed, Exit
+from cluster.command_errors import CommandFailed, Exit
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 from cluster.storage.reserve import RESERVE_FILE
 from tests.cli.terminal import called

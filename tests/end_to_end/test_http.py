@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from urllib.parse import urlencode
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
-from cluster.cli.local import LocalNode
 from cluster.errors import ClusterError, Unavailable
+from cluster.local.local_cluster import LocalNode
 from tests.end_to_end.clusters import soon
 
 BOOK = "/visitors/lobby"

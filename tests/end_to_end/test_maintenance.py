@@ -7,7 +7,7 @@ from pathlib import Path
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from tests.end_to_end.clusters import moot_tells, run_moot
 
 KEYS = [f"rolled-{number}" for number in range(2)]

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.output import Exit
 from cluster.client.context_file import Context
+from cluster.command_errors import Exit
 from cluster.errors import HandlerRefused, PermissionDenied
 from tests.cli.terminal import environment
 from tests.end_to_end.clusters import run_moot, soon

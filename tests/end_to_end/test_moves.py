@@ -14,10 +14,10 @@ import pytest
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, NotReached, until
-from cluster.cli.local import LocalNode
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import ClusterError, NoReplica, RejectedError, RetryableError
 from cluster.ids import ShardId
+from cluster.local.local_cluster import LocalNode
 from cluster.storage import keys
 from cluster.storage.engine import Family
 from cluster.storage.rocks import RocksEngine, RocksSettings

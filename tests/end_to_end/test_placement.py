@@ -9,7 +9,7 @@ from typing import Any
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import ClusterError
 from cluster.session.client_events import Settings
 from tests.end_to_end.clusters import moot_tells, run_moot, soon

@@ -16,9 +16,9 @@ import pytest
 
 from chaos.live.processes import LiveCluster, until
 from chaos.live.tasks import meanwhile
-from cluster.cli.local_commands import example
 from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
+from cluster.local.examples import example
 from cluster.node.poison import ENDINGS_TO_SUSPECT, HOOK_EXIT_CODE
 from cluster.overview.calls import Way
 from cluster.overview.history import exported_history

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster
-from cluster.cli.local_commands import example
 from cluster.client import Watch
 from cluster.errors import InvalidPayload
+from cluster.local.examples import example
 from cluster.session.client_events import Settings
 from cluster.session.operations import PassedEvent
 

@@ -9,9 +9,9 @@ import time
 from pathlib import Path
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local import LocalNode
-from cluster.cli.local_commands import example
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
+from cluster.local.examples import example
+from cluster.local.local_cluster import LocalNode
 from cluster.session.client_events import Settings
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from tests.end_to_end.clusters import moot_tells, run_moot

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import InvalidPatch
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_prints

@@ -17,10 +17,10 @@ import pytest
 from chaos.bench import runaway_document
 from chaos.bench.runaways import CASES, NEIGHBOUR, SETTINGS, SPACE, Case, prepare, run_away
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
-from cluster.cli.local import environment_of_children
 from cluster.cli.local_supervisor import start_supervisor, stop_supervisor
 from cluster.errors import BudgetExceeded
 from cluster.ids import DocumentId
+from cluster.local.local_cluster import environment_of_children
 from cluster.overview.history import exported_history
 from cluster.overview.status import overview_data
 from cluster.replay.verify import replay

@@ -10,8 +10,8 @@ import pytest
 
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.output import Exit
 from cluster.client import Client, HandshakeFailed, connect
+from cluster.command_errors import Exit
 from cluster.errors import Unauthenticated
 from tests.cli.terminal import Finished, called
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import ClusterError, PermissionDenied, UnknownDocument
 from cluster.gateway.documents import SERVICE
 from cluster.ids import Position

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
 from cluster.stubs import python_stub
 from cluster.sync import connect
 from tests.stubs.test_stubs import loaded, schema_of

@@ -12,9 +12,9 @@ from typing import Any
 
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local import LocalNode
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.documents.deploy.bundle import code_hash, from_path
+from cluster.local.local_cluster import LocalNode
 from cluster.shard.model.entries import CommandKind
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_tells, run_moot

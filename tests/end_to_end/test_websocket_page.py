@@ -11,7 +11,7 @@ from typing import Any
 from websockets.asyncio.client import ClientConnection, connect
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
 from tests.gateway.secure import TRUSTING, serving_securely, token_of
 
 PAGE = (Path(__file__).parents[2] / "docs" / "websocket.md").read_text()

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local import LocalCluster, environment_of_children
 from cluster.client import connect
+from cluster.local.local_cluster import LocalCluster, environment_of_children
 from tests.cli.terminal import called, environment
 from tests.workers import parcels
 

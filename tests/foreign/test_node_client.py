@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
 from cluster.gateway import Gateway
+from cluster.local.examples import example
 from tests.foreign import packages
 from tests.gateway.echo_backend import EchoBackend
 

@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.local import LocalCluster
-from cluster.cli.ports import choose_ports
 from cluster.client import connect
+from cluster.local.local_cluster import LocalCluster
+from cluster.local.ports import choose_ports
 from tests.cli.terminal import moot, until
 from tests.manual import stages
 from tests.manual.pages import PAGES, ROOT, Typed, commands, files

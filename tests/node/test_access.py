@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.local_commands import example
 from cluster.client import Client, connect
 from cluster.errors import InvalidBundle, InvalidRequest, InvalidSetting, PermissionDenied, Unauthenticated
+from cluster.local.examples import example
 from cluster.node.membership.credentials import load_credentials
 from cluster.node.membership.data_directory import SECRETS
 from cluster.security.invitation import Invitation

@@ -10,12 +10,12 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from cluster.cli.ports import choose_ports
 from cluster.config import NodeConfig
 from cluster.core.lanes import Lane
 from cluster.core.outbox import Ready
 from cluster.errors import Overloaded, StorageError
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.node.backend import NodeStream
 from cluster.node.disk_space import LOOK_EVERY_BYTES, DiskSpace
 from cluster.node.loop import NodeLoop

@@ -18,9 +18,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chaos.live.processes import until
-from cluster.cli.ports import choose_ports
 from cluster.client import connect
 from cluster.errors import ClusterError
+from cluster.local.ports import choose_ports
 from cluster.node.open_files import divide
 from cluster.node.resource_usage import ResourceUsage, measure
 from tests.cli.terminal import environment

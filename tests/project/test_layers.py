@@ -31,7 +31,7 @@ def lint_imports(tree: Path) -> subprocess.CompletedProcess[str]:
 def skeleton(tmp_path: Path) -> Path:
     """A tree with every module of this one, empty but for the imports that the contracts except by name."""
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
-    for module in (ROOT / "cluster").rglob("*.py"):
+    for module in (*(ROOT / "cluster").rglob("*.py"), *(ROOT / "chaos").rglob("*.py")):
         copy = tmp_path / module.relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         copy.touch()
@@ -89,6 +89,14 @@ def test_real_engines_harnesses_and_generated_code_inside_the_cluster_are_found(
     assert "The engine that touches disks is chosen by the node alone BROKEN" in run.stdout
     assert "the harnesses that hurt and measure a cluster BROKEN" in run.stdout
     assert "Generated protobuf code stays at the edges BROKEN" in run.stdout
+
+
+def test_a_harness_that_imports_the_command_line_is_found(skeleton: Path) -> None:
+    (skeleton / "chaos" / "live" / "processes.py").write_text("def late():\n    import cluster.cli.output\n")
+    run = lint_imports(skeleton)
+    assert run.returncode != 0
+    assert "The harnesses do not import the command line BROKEN" in run.stdout
+    assert "chaos.live.processes -> cluster.cli.output (l.2)" in run.stdout
 
 
 def test_a_client_that_needs_more_packages_is_found(skeleton: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.new import Template, project_files
+from cluster.projects.scaffold import Template, project_files
 from cluster.pytest_plugin import Simulate
 from tests.documents.wasm import example
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
 from cluster.simulate.importing import load
 from cluster.simulate.kit import TestKit
 from tests.cli.terminal import called

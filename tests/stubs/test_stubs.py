@@ -17,12 +17,12 @@ from uuid import UUID
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import EXAMPLES, example
-from cluster.cli.new import Template, project_files
 from cluster.client import ClientOutdated, connect
 from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import Applied, InvalidPayload, UnknownChannel
+from cluster.local.examples import EXAMPLES, example
+from cluster.projects.scaffold import Template, project_files
 from cluster.stubs import python_stub, typescript_stub
 from tests.cli.terminal import called, moot
 from tests.foreign import packages

@@ -6,9 +6,9 @@ import asyncio
 import random
 from collections.abc import Callable, Sized
 
-from cluster.cli.ports import choose_ports
 from cluster.core.lanes import Lane
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.transport.authentication import PeerAuthenticator
 from cluster.transport.delayed_links import DelayedLinks
 from cluster.transport.peer import LaneBounds

@@ -14,13 +14,13 @@ from collections import Counter
 import pytest
 import uvloop
 
-from cluster.cli.ports import choose_ports
 from cluster.errors import TooLarge
 from cluster.gossip.config import GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Cut, MemberChange
 from cluster.gossip.messages import STREAM_BYTES_MAX, Address, Refusal, State, Tags
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.security.sealing import Drop, Seal
 from cluster.transport import gossip
 from cluster.transport.gossip import GossipTransport, clock_ms

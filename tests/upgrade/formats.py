@@ -230,7 +230,7 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
 
 INTERNAL: Mapping[str, str] = {
     "cluster.client.credentials": "JSON web tokens, which have their own standard",
-    "cluster.cli.output:Exit": "exit codes; docs/operations.md lists them",
+    "cluster.command_errors:Exit": "exit codes; docs/operations.md lists them",
     "cluster.documents": "values inside one process; the recorded store has what documents store",
     "cluster.gateway.codec:Counted": "the gateway's view of an aggregate",
     "cluster.gateway.codec:Fed": "the gateway's view of changes",
@@ -288,6 +288,7 @@ ENUMERATIONS = (
 EARLIER_PLACES = {
     "cluster.documents.deploy.bundle": "cluster.documents.bundle",
     "cluster.documents.execution.repairs": "cluster.documents.repairing",
+    "cluster.local.local_cluster": "cluster.cli.local",
     "cluster.node.membership.cluster_file": "cluster.node.origin",
     "cluster.node.membership.cluster_file:ClusterFile": "cluster.node.origin:Origin",
     "cluster.node.membership.cluster_file:store_cluster_file": "cluster.node.origin:store_origin",

@@ -167,10 +167,11 @@ def write_files(folder: Path) -> None:
     nodes = tuple(InitialNode(NodeId(f"n{n}"), f"10.0.0.{n}", 7400 + n, 7500 + n, 7600 + n) for n in (1, 2, 3, 4))
     began = at("cluster.node.membership.cluster_file:ClusterFile")(cluster_id, nodes[:3], 16, 3, nodes)
     at("cluster.node.membership.cluster_file:store_cluster_file")(folder, began)
-    local = importlib.import_module("cluster.cli.local")
-    node = local.LocalNode(2, "n2", 7401, 7402, 7403, 99, 1.5, 7404, True)
-    registry = local._Registry(local.REGISTRY_FORMAT, 16, {"lease_reads": "on"}, [node], 5)
-    local.LocalCluster(folder, registry)._save()
+    node = at("cluster.local.local_cluster:LocalNode")(2, "n2", 7401, 7402, 7403, 99, 1.5, 7404, True)
+    registry = at("cluster.local.local_cluster:_Registry")(
+        at("cluster.local.local_cluster:REGISTRY_FORMAT"), 16, {"lease_reads": "on"}, [node], 5
+    )
+    at("cluster.local.local_cluster:LocalCluster")(folder, registry)._save()
 
 
 # -- recording ---------------------------------------------------------------------------------------------------------------

@@ -24,7 +24,16 @@ from typing import Final, NamedTuple
 
 ROOT: Final = Path(__file__).parents[2]
 RELEASES: Final = Path(__file__).parent / "releases"
-NOT_NEEDED: Final = ("examples", "stubs", "web", "cli/templates", "gateway/static/*.map", "pytest_plugin.py", "v1/*.pyi")
+NOT_NEEDED: Final = (
+    "examples",
+    "stubs",
+    "web",
+    "gateway/static/*.map",
+    "pytest_plugin.py",
+    "v1/*.pyi",
+    "cli/templates",
+    "projects/templates",
+)
 
 
 class Release(NamedTuple):

@@ -22,8 +22,8 @@ import msgspec
 import pytest
 
 import cluster
-from cluster.cli.local import LocalCluster
 from cluster.ids import NodeId
+from cluster.local.local_cluster import LocalCluster
 from cluster.node.admin.node_calls import ADDED as ADDED_TO_ANSWERS
 from cluster.node.membership.cluster_file import load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
@@ -106,7 +106,7 @@ def defined(kind: type) -> Iterator[type]:
 
 def test_every_type_belongs_to_a_format_or_is_internal() -> None:
     for module in pkgutil.walk_packages(cluster.__path__, "cluster."):
-        if not module.name.startswith(("cluster.v1", "cluster.__main__", "cluster.cli.templates")):
+        if not module.name.startswith(("cluster.v1", "cluster.__main__", "cluster.projects.templates")):
             importlib.import_module(module.name)
     names = Descriptions({})
     for each in FORMATS:

@@ -13,11 +13,11 @@ import pytest
 import cluster
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.cli import launcher
-from cluster.cli.local import LocalNode
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
+from cluster.local import launcher
+from cluster.local.local_cluster import LocalNode
 from cluster.overview.status import overview_data
 from tests.end_to_end.clusters import soon
 from tests.seeds import share

@@ -11,8 +11,8 @@ from urllib.parse import unquote
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.cli.local_commands import example
-from cluster.cli.target_cluster import way_of_local
+from cluster.local.connections import way_of_local
+from cluster.local.examples import example
 from cluster.overview.status import overview_data
 from cluster.web.dashboard import readings
 from cluster.web.dashboard.actions import Actions

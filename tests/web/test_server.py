@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.local_commands import example
+from cluster.local.examples import example
 from cluster.web.server import FILES, PAGE_RULES
 from tests.gateway.serving import eventually
 from tests.web.serving import live, serving

@@ -26,7 +26,9 @@ DELETED_S: Final = 10.0
 @contextmanager
 def guarded() -> Iterator[Path]:
     """The folder for a local cluster. Nothing of it is left after the block, or after this process."""
-    from cluster.cli.local import environment_of_children  # the second process imports it only if it has something to do
+    from cluster.local.local_cluster import (
+        environment_of_children,  # the second process imports it only if it has something to do
+    )
 
     folder = Path(tempfile.mkdtemp(prefix="moot-live-"))
     guard = subprocess.Popen(
@@ -51,7 +53,7 @@ def clean_up(folder: Path) -> None:
     """Kill the nodes of the cluster in a folder, and delete the folder, unless that is done."""
     if not folder.exists():
         return
-    from cluster.cli.local import LocalCluster, NoCluster
+    from cluster.local.local_cluster import LocalCluster, NoCluster
 
     with suppress(NoCluster):
         LocalCluster.open(folder / CLUSTER).kill_all()

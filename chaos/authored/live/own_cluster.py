@@ -11,7 +11,7 @@ from chaos.authored.live.links import links_of
 from chaos.authored.live.network import Network
 from chaos.authored.live.tested import Entrance, FaultOn
 from chaos.live.processes import LiveCluster, turned
-from cluster.cli.local import LocalNode
+from cluster.local.local_cluster import LocalNode
 from cluster.node.membership.data_directory import STORE
 
 

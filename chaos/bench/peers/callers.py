@@ -14,7 +14,7 @@ from typing import Any
 
 from grpc import aio
 
-from cluster.cli.ports import HOST
+from cluster.local.ports import HOST
 
 Call = Callable[[], Awaitable[Any]]
 """Sends a request, and returns its answer."""

@@ -12,7 +12,7 @@ from typing import Final
 import psutil
 
 from chaos.live.processes import until
-from cluster.cli.ports import HOST
+from cluster.local.ports import HOST
 
 QUIET: Final = {"DO_NOT_TRACK": "1", "RESTATE_DISABLE_TELEMETRY": "true", "RESTATE_LOGGING": "ERROR"}
 """Environment of all servers: they tell nobody that they run, and write nothing for each request."""

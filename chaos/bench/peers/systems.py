@@ -29,9 +29,9 @@ from chaos.bench.peers.callers import Call, CallFailed, Open, by_connections, by
 from chaos.bench.peers.programs import HERE, Programs, version_of
 from chaos.bench.peers.server import ServerFailed, server
 from chaos.live.processes import LiveCluster, until
-from cluster.cli.local_commands import example
-from cluster.cli.ports import HOST, choose_ports
 from cluster.examples import shop
+from cluster.local.examples import example
+from cluster.local.ports import HOST, choose_ports
 from cluster.v1 import documents_pb2 as wire
 
 NATS_SYNCS_SINCE: Final = (2, 10)

@@ -21,9 +21,9 @@ from chaos.live.drill.terminal import Terminal
 from chaos.live.drill.writers import SETTINGS, SPACE, Writers
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
-from cluster.cli.local import LocalNode
-from cluster.cli.output import Exit
+from cluster.command_errors import Exit
 from cluster.errors import ClusterError
+from cluster.local.local_cluster import LocalNode
 from cluster.overview.status import overview_data
 
 POISON: Final = "poison-of-the-drill"

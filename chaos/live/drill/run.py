@@ -12,7 +12,7 @@ from chaos.live.drill.disasters import DISASTERS, POISON, Scene
 from chaos.live.drill.terminal import Terminal
 from chaos.live.drill.writers import SPACE, DrillFailed, Writers
 from chaos.live.processes import LiveCluster, NotReached
-from cluster.cli.output import CommandFailed
+from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
 
 SHARDS: Final = 2

@@ -8,8 +8,8 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.cli import compilers
 from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP
+from cluster.projects import compilers
 from cluster.wasm import settings
 from tests.cli.terminal import called
 from tests.typescript.project import needs_node, with_packages

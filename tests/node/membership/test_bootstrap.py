@@ -17,7 +17,6 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode, NodeConfig
 from cluster.core import node_metadata
 from cluster.errors import (
@@ -30,6 +29,7 @@ from cluster.errors import (
     WrongCluster,
 )
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.node.membership import bootstrap as bootstrap_module
 from cluster.node.membership.bootstrap import Bootstrap, bootstrap, check_answer, cluster_id_of, introduce_to, save_peers
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file

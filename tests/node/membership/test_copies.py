@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.ports import choose_ports
 from cluster.errors import IdentityFenced
+from cluster.local.ports import choose_ports
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.node import Node
 from tests.node.membership.test_bootstrap import a_cluster, comes, configured, known

@@ -20,7 +20,6 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.access import Access, SecretsInForce
-from cluster.cli.ports import choose_ports
 from cluster.client import HandshakeFailed, connect
 from cluster.config import InitialNode, NodeConfig
 from cluster.errors import (
@@ -35,6 +34,7 @@ from cluster.errors import (
 )
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.node.admin.access import create_invitation
 from cluster.node.membership.bootstrap import JoinAnswer, Shown, introduce_to, most_agreed
 from cluster.node.membership.credentials import load_credentials, newest_credentials, read_invitation

@@ -11,11 +11,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode, NodeConfig
 from cluster.core import node_metadata
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.node.membership.data_directory import CORRUPT_FILE, DAMAGED, STORE
 from cluster.node.node import Node
 from cluster.shard.model.directory import ClusterMetadata

@@ -10,10 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.access import SecretsInForce
-from cluster.cli.ports import choose_ports
 from cluster.core import node_metadata
 from cluster.core.deploy.metadata import read_metadata
 from cluster.errors import Unavailable
+from cluster.local.ports import choose_ports
 from cluster.node.admin import secrets as admin
 from cluster.node.membership import bootstrap
 from cluster.node.membership.credentials import newest_credentials

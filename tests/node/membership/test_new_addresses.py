@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.ports import choose_ports
 from cluster.config import InitialNode
 from cluster.durable_files import replace_file
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
+from cluster.local.ports import choose_ports
 from cluster.node.membership import cluster_file, membership
 from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node

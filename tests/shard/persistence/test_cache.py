@@ -9,12 +9,12 @@ from itertools import pairwise
 
 import pytest
 
-from cluster.cli.local_commands import example
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings
 from cluster.errors import CodeMissing, InvalidBundle, StorageDamaged
 from cluster.ids import DocumentId, LogIndex
+from cluster.local.examples import example
 from cluster.raft.lineage import Lineage
 from cluster.session.table import SESSION_MEMORY_BYTES, Answer
 from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, FREEZE_AFTER_POISON, LiveDocument

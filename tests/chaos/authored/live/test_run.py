@@ -20,8 +20,8 @@ from chaos.authored.live.schedule import PlannedFault, Schedule, draw
 from chaos.live.processes import LiveCluster
 from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
-from cluster.cli.target_cluster import way_of_local
 from cluster.errors import InvalidRequest
+from cluster.local.connections import way_of_local
 from tests.chaos.authored.live.lobby import Lobby
 from tests.chaos.authored.test_guide import printed
 from tests.cli.terminal import called, environment, moot, until

@@ -12,7 +12,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.cli.output import CommandFailed, Exit
+from cluster.command_errors import CommandFailed, Exit
 from cluster.errors import ClusterError, NotLeader, OutcomeUnknown, RetryableError, Unavailable
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import first_answers, gateways

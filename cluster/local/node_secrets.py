@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from cluster.access import NODE_AUTHORITY
-from cluster.cli.local import LocalCluster
-from cluster.cli.output import WrongUsage
+from cluster.command_errors import WrongUsage
 from cluster.config import address_text
 from cluster.errors import ConfigurationInvalid, Unavailable
+from cluster.local.local_cluster import LocalCluster
 from cluster.node.membership.cluster_file import ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.security.secrets import Secrets, SecretsFolder

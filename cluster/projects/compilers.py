@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from cluster.cli.output import WrongUsage
+from cluster.command_errors import WrongUsage
 from cluster.other_name import PACKAGE
 
 SUFFIXES: Final = (".c", ".ts", ".rs", ".js", ".py")
@@ -56,7 +56,7 @@ def build_command(source: Path, module: Path) -> list[str]:
         merge, optimise = (_program_of_npm(program, source.parent) for program in ("wasm-merge", "wasm-opt"))
         if merge is None or optimise is None:
             return compile  # a component: it works too, but each call takes longer
-        return [sys.executable, "-P", "-m", f"{PACKAGE}.cli.javascript_module", merge, optimise, *compile]
+        return [sys.executable, "-P", "-m", f"{PACKAGE}.projects.javascript_module", merge, optimise, *compile]
     if source.suffix == ".py":
         options = ["--wit-path", str(_WIT), "--world", "document", "componentize", "--stub-wasi"]
         return [_componentize_py(), *options, "--python-path", str(source.parent), source.stem, "--output", str(module)]

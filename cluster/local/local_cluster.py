@@ -3,12 +3,12 @@
     FOLDER/cluster.json       nodes, ports, process ids
     FOLDER/moot.secrets       of a secure cluster: what makes a node a member
     FOLDER/context.toml       for applications, see `cluster.client.context_file`
-    FOLDER/supervisor         exists while stuck nodes are to be restarted, see local_supervisor.py
+    FOLDER/supervisor         exists while stuck nodes are to be restarted, see `cluster.cli.local_supervisor`
     FOLDER/node-1/moot.toml   the node's configuration
     FOLDER/node-1/node.log    its log
     FOLDER/node-1/data/       its data directory
 
-Ports are chosen once and kept. This module does not speak the protocol; reach.py asks nodes whether they serve.
+Ports are chosen once and kept. This module makes no RPCs; `cluster.overview.readiness` checks whether the nodes serve.
 
 Invariant: a signal is sent only to a process with the id and working directory that it had when it was started, and with the
 start time or the program. The operating system may have given the id to another process since, and that process must not be
@@ -32,12 +32,12 @@ from typing import Final
 
 import psutil
 
-from cluster.cli.launcher import LAUNCHER, PROGRAMS, Child
-from cluster.cli.ports import HOST, choose_ports, holder_of, is_free
 from cluster.config import ENVIRONMENT_PREFIX, SHARDS_DEFAULT, InitialNode, NodeConfig
 from cluster.durable_files import replace_file
 from cluster.errors import ConfigurationInvalid, InvalidRequest, OperatorError, Unavailable
 from cluster.ids import NodeId
+from cluster.local.launcher import LAUNCHER, PROGRAMS, Child
+from cluster.local.ports import HOST, choose_ports, holder_of, is_free
 from cluster.own_folders import keep_private, private
 from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
 
@@ -604,3 +604,23 @@ def forget_removed(names: Collection[str], folder: Path) -> None:
     local = LocalCluster.open(folder)
     for node in [each for each in local.nodes if each.node_id in names]:
         local.forget(node)
+
+
+def exited(local: LocalCluster) -> str:
+    """Which process has ended although it should run, with the end of its log; empty if there is none."""
+    for node in local.nodes:
+        if node.pid and local.process(node) is None:
+            code = local.exit_code(node)
+            if code == 0:
+                return f"{node.node_id} was told to stop, as `moot down` does"
+            return f"{node.node_id} exited with {code}: {last_words(local.log_path(node))}"
+    return ""
+
+
+def last_words(path: Path, lines: int = 3) -> str:
+    """The last lines of a log, where a node tells why it stopped."""
+    try:
+        text = path.read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return f"no log in {path}"
+    return " / ".join(line.strip() for line in text.strip().splitlines()[-lines:]) + f" (log: {path})"

@@ -1,4 +1,6 @@
-"""Builds JavaScript as one core module: `python -m cluster.cli.javascript_module WASM-MERGE WASM-OPT COMPILER... -o MODULE`.
+"""Builds JavaScript as one core module.
+
+    python -m cluster.projects.javascript_module WASM-MERGE WASM-OPT COMPILER... -o MODULE
 
 componentize-qjs makes a component, whose instances cannot be kept for the next call. This takes out its core modules, and
 programs of binaryen join them:

@@ -1,0 +1,9 @@
+"""Runs a cluster as processes on this machine, for `moot up`, the harnesses in chaos/ and tests.
+
+local_cluster.py  the processes and files of a local cluster
+launcher.py       forks those processes from one that has already imported their modules
+ports.py          finds free ports, and the process that holds a port
+connections.py    the addresses and credentials for connecting to local nodes
+node_secrets.py   signs tokens with the secrets of a local node
+examples.py       locates and deploys the example document types
+"""

@@ -1,0 +1,83 @@
+"""The addresses and credentials with which a command connects to a cluster that has nodes on this machine."""
+
+from __future__ import annotations
+
+import getpass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.client.credentials import certificate_of
+from cluster.command_errors import WrongUsage
+from cluster.errors import InvalidName
+from cluster.ids import Principal
+from cluster.local.local_cluster import LocalCluster
+from cluster.overview.calls import Way
+
+LOCAL_NAME: Final = "localhost"
+"""Every node has a certificate of the cluster for this name, also if others get one of a public authority."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamedCluster(Way):
+    """The cluster that a command names. local: if it is one of `moot up`."""
+
+    local: LocalCluster | None = None
+
+    @property
+    def cluster_id(self) -> str:
+        """The identity that the cluster must have; empty if it is not known."""
+        return self.local.cluster_id if self.local is not None else ""
+
+    def check(self, address: str) -> None:
+        """Raises AddressTaken if another program answers where a node of this local cluster did."""
+        if self.local is not None:
+            self.local.check_address(address)
+
+
+def by_name(who: str) -> Mapping[str, Any]:
+    """The credentials for a plain cluster, which trusts the principal that a caller names."""
+    return {"principal": who or principal_of("")}
+
+
+def way_of_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> NamedCluster:
+    """The way to the cluster of a node on this machine. Commands act as that node. Raises WrongUsage."""
+    from cluster.local.node_secrets import NodeSecrets
+
+    node = NodeSecrets(data_dir)
+    if node.secrets is None:
+        return NamedCluster(listed or node.addresses, by_name)
+    trusted = {"ca": node.secrets.authority.certificate_pem.decode(), "server_name": LOCAL_NAME}
+    if ca:
+        trusted = {"ca": certificate_of(ca)}
+    return NamedCluster(listed or node.addresses, lambda who: {"token": node.token(who), **trusted})
+
+
+def way_of_local(local: LocalCluster) -> NamedCluster:
+    """The way to a cluster of `moot up`. If it is secure, commands act as one of its nodes."""
+    if not local.secure:
+        return NamedCluster(local.addresses, by_name, local)
+    from cluster.local.node_secrets import FolderSecrets
+
+    secrets = FolderSecrets(local)
+    return NamedCluster(local.addresses, lambda who: {"token": secrets.token(who), "ca": secrets.authority}, local)
+
+
+def principal_of(given: str) -> str:
+    """The principal that a command acts as in a plain cluster. Raises CommandFailed for a text that is not a principal."""
+    if not given:
+        try:
+            given = f"{getpass.getuser()}@local"
+        except (KeyError, OSError):
+            given = "operator@local"
+    return checked_principal(given)
+
+
+def checked_principal(who: str) -> str:
+    """The text, if it is a principal. Raises WrongUsage."""
+    try:
+        Principal.parse(who)
+    except InvalidName as error:
+        raise WrongUsage(error.message, next_step="for example --as alice@acme") from None
+    return who

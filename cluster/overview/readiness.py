@@ -1,0 +1,72 @@
+"""Checks whether a cluster is healthy, and waits until it is."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+
+from cluster.command_errors import CommandFailed, Exit
+from cluster.errors import ClusterError
+from cluster.overview.calls import Place, ask_one
+from cluster.overview.words import counted
+
+
+async def is_healthy(addresses: Sequence[Place]) -> str:
+    """The first problem that is found; empty if every node answers and reports a healthy cluster with all nodes alive.
+
+    It stops at the first problem, because it is called again and again while nodes start, and answers slow them down.
+    """
+
+    async def one(address: Place) -> str:
+        try:
+            status = await ask_one(address, "GetStatus")
+        except ClusterError as error:
+            return f"{address} does not answer: {error.message}"
+        own = address.way.cluster_id
+        if own and status.cluster_id != own:
+            return f"{address} belongs to another cluster, {status.cluster_id}"
+        if status.nodes_alive < status.nodes_total:
+            return f"{status.node_id} sees {status.nodes_alive} of {counted(status.nodes_total, 'node')}"
+        for lagging in status.replicas_lagging:
+            return f"{lagging.node_id} lacks entries of shard {lagging.shard_id}, which {status.node_id} leads"
+        for problem in status.peer_problems:
+            return f"{status.node_id} and {problem.node_id} do not understand each other: {problem.why}"
+        if not status.healthy and not status.shards_leaderless and not status.shards_under_replicated:
+            return f"{status.node_id} has not learned yet what the cluster decided"
+        if not status.healthy:
+            return f"{status.node_id} sees shards {list(status.shards_leaderless)} without a leader"
+        if status.shard_map_version < 1:
+            return f"{status.node_id} has no shard map yet"
+        return ""
+
+    for address in addresses:
+        trouble = await one(address)
+        if trouble:
+            return trouble
+    return ""
+
+
+async def wait_healthy(addresses: Sequence[Place], timeout_s: float, *, dead: Callable[[], str]) -> None:
+    """Wait until the cluster is healthy. Raises CommandFailed when the time is up.
+
+    dead: says why waiting is useless (a node has exited), or nothing. Raises CommandFailed then, too.
+    """
+    deadline = time.monotonic() + timeout_s
+    while True:
+        trouble = await is_healthy(addresses)
+        end = dead()
+        if end:
+            raise CommandFailed(
+                end, state="other nodes go on", next_step="read its log", code=Exit.OPERATOR, reason="NODE_EXITED"
+            )
+        if not trouble:
+            return
+        if time.monotonic() >= deadline:
+            raise CommandFailed(
+                f"not healthy within {timeout_s:.0f} s: {trouble}",
+                state="the nodes go on",
+                next_step="moot status shows more; each node says why in its node.log",
+                reason="NOT_HEALTHY",
+            )
+        await asyncio.sleep(0.1)

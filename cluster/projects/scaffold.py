@@ -1,0 +1,151 @@
+"""The files of a new project, for each template and language."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from importlib import resources
+from typing import Final, NamedTuple
+
+from cluster.gateway import npm_package
+from cluster.projects.compilers import INSTALL_JAVASCRIPT, INSTALL_PYTHON
+from cluster.projects.installed_from import requirement
+
+TEMPLATES: Final = "cluster.projects.templates"
+TEXT: Final = ".txt"
+"""Ends the names of templates in Python, because they are no modules of this package."""
+REQUIREMENT: Final = b"REQUIREMENT"
+"""Stands for Moot in the dependencies of a template."""
+
+UNBUILT: Final = b"<!doctype html>\n<p>This page is not built yet: npm run build</p>\n"
+
+
+class Template(StrEnum):
+    """The document types that a project can begin with."""
+
+    COUNTER = "counter"
+    CHAT = "chat"
+    GAME = "game"
+    WEB = "web"
+
+    @property
+    def document(self) -> str:
+        """The template of its code."""
+        return "web/document.txt" if self is Template.WEB else f"{self}.txt"
+
+
+class Language(StrEnum):
+    """What handlers are written in. All but the first two are compiled to WebAssembly."""
+
+    PYTHON = "python"
+    TYPESCRIPT = "typescript"
+    C = "c"
+    ASSEMBLYSCRIPT = "assemblyscript"
+    RUST = "rust"
+    JAVASCRIPT = "javascript"
+    PYTHON_WASM = "python-wasm"
+
+
+class Guest(NamedTuple):
+    """The files of a language that is compiled.
+
+    library: in cluster/wasm, copied beside the source.
+    install: what brings its compiler, if that must run first. Other languages come with the module of the counter; one with an
+    interpreter in it is too large for that.
+    """
+
+    suffix: str
+    library: str
+    install: str = ""
+
+    @property
+    def first_steps(self) -> list[str]:
+        """What must be done before the tests can run."""
+        return [self.install, "moot wasm build"] if self.install else []
+
+
+GUESTS: Final = {
+    Language.C: Guest(".c", "moot.h"),
+    Language.ASSEMBLYSCRIPT: Guest(".ts", "moot.ts"),
+    Language.RUST: Guest(".rs", "moot.rs"),
+    Language.JAVASCRIPT: Guest(".js", "moot.js", INSTALL_JAVASCRIPT),
+    Language.PYTHON_WASM: Guest(".py", "moot.py", INSTALL_PYTHON),
+}
+
+
+def project_files(name: str, template: Template) -> dict[str, bytes]:
+    """Path in the new directory -> content, for all files of a project in Python. The first one is the document type."""
+    if template is Template.WEB:
+        return _page_files(name)
+    return {
+        f"{name}.py": _written(name, template.document),
+        f"tests/test_{name}.py": _written(name, f"{template}_test.txt"),
+        "pyproject.toml": _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode()),
+        "README.md": _written(name, "readme.txt"),
+    }
+
+
+def _page_files(name: str) -> dict[str, bytes]:
+    """`project_files` of a document with a page that Vite builds. The document is a package, because that has `static/`."""
+    project = _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode())
+    return {
+        f"{name}/__init__.py": _written(name, Template.WEB.document),
+        f"{name}/static/index.html": UNBUILT,
+        f"tests/test_{name}.py": _written(name, "web/test.txt"),
+        "tests/page.test.js": _written(name, "web/page.test.js"),
+        **{f"web/{file}": _written(name, f"web/{file}") for file in ("index.html", "main.ts")},
+        **{file: _written(name, f"web/{file}") for file in ("package.json", "tsconfig.json", "vite.config.js")},
+        **_client_files(),
+        "pyproject.toml": project.replace(f'"{name}.py"'.encode(), f'"{name}"'.encode()),
+        "README.md": _written(name, "web/readme.txt"),
+    }
+
+
+def typescript_files(name: str) -> dict[str, bytes]:
+    """`project_files` of a counter in TypeScript with a page, and the library of this release."""
+    plain = ("package.json", "tsconfig.json", "static/index.html", "static/page.ts", "static/tsconfig.json")
+    return {
+        f"{name}.ts": _written(name, "typescript/document.ts"),
+        f"{name}.test.ts": _written(name, "typescript/test.ts"),
+        **{file: _written(name, f"typescript/{file}") for file in plain},
+        **_client_files(),
+        "README.md": _written(name, "typescript/readme.txt"),
+    }
+
+
+def _client_files() -> dict[str, bytes]:
+    return {f"{npm_package.NAME}/{file}": content for file, content in npm_package.package_files().items()}
+
+
+def guest_files(name: str, lang: Language) -> dict[str, bytes]:
+    """`project_files` of a counter in a language that is compiled. Most come with their module, and so run without a compiler.
+    The test is that of the counter in Python.
+    """
+    guest = GUESTS[lang]
+    source = f"{name}{guest.suffix}"
+    test = _written(name, "counter_test.txt").replace(f"from {name} import".encode(), b"from document import")
+    readme = _written(name, "wasm/readme.txt").replace(b"SOURCE", source.encode())
+    built = resources.files(TEMPLATES).joinpath(f"wasm/counter{guest.suffix}.wasm")
+    return {
+        "document.json": _written(name, "wasm/document.json"),
+        source: _written(name, f"wasm/counter{guest.suffix}{TEXT if guest.suffix == '.py' else ''}"),
+        **({} if guest.install else {f"{name}.wasm": built.read_bytes()}),
+        guest.library: resources.files("cluster.wasm").joinpath(guest.library).read_bytes(),
+        f"tests/test_{name}.py": test,
+        "pyproject.toml": _written(name, "wasm/pyproject.txt").replace(REQUIREMENT, requirement("wasm").encode()),
+        "README.md": readme.replace(b"FIRST\n", "".join(f"{step}\n" for step in guest.first_steps).encode()),
+    }
+
+
+def _written(name: str, file: str) -> bytes:
+    """A file of templates/, with the chosen name."""
+    return template_text(file).replace("template", name).replace("Template", class_of(name)).encode()
+
+
+def template_text(file: str) -> str:
+    """A file of templates/, with its placeholders."""
+    return resources.files(TEMPLATES).joinpath(file).read_text()
+
+
+def class_of(name: str) -> str:
+    """The name of the document class in a project with this name."""
+    return "".join(part.capitalize() for part in name.split("_") if part)
