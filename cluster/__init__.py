@@ -73,7 +73,7 @@ if TYPE_CHECKING:
     from cluster.documents.declaration.document import Before, Document, anyone, field, on, read
     from cluster.documents.declaration.links import link, links
     from cluster.documents.declaration.presence import Presence
-    from cluster.documents.handlers.context import Command, Maybe, Random
+    from cluster.documents.handlers.context import Command, Context, Maybe, Random
     from cluster.documents.handlers.flow_calls import Cancelled
     from cluster.documents.http.requests import BadRequest, Request, Response
     from cluster.documents.state import Blob, Event, OrderedSet, Record, Refused, StaleEdit, Table, Tally, Text, latest
@@ -88,6 +88,7 @@ __all__ = [
     "Blob",
     "Cancelled",
     "Command",
+    "Context",
     "Document",
     "Event",
     "InvalidName",

@@ -29,7 +29,7 @@ from cluster.documents.declaration.aggregates import Aggregate, measure
 from cluster.documents.declaration.document import Before, Document, anyone, field, on, read
 from cluster.documents.declaration.links import link, links
 from cluster.documents.declaration.presence import Presence
-from cluster.documents.handlers.context import Command, Maybe, Random
+from cluster.documents.handlers.context import Command, Context, Maybe, Random
 from cluster.documents.handlers.flow_calls import Cancelled
 from cluster.documents.http.requests import BadRequest, Request, Response
 from cluster.documents.meter import SEMANTICS
@@ -56,6 +56,7 @@ AUTHOR_NAMES: Final[dict[str, object]] = {
     "Blob": Blob,
     "Cancelled": Cancelled,
     "Command": Command,
+    "Context": Context,
     "Document": Document,
     "Event": Event,
     "InvalidName": InvalidName,
@@ -184,7 +185,11 @@ _SINCE_2: Final[dict[str, frozenset[str]]] = {
     | ANGLES.keys(),
     "typing": frozenset(f"TypedDict {CONTAINERS} {PROTOCOLS}".split()),
 }
-SINCE: Final = {2: _SINCE_2, 3: {"moot": frozenset(AUTHOR_NAMES), "cluster": frozenset({"Cancelled"})}}
+SINCE: Final = {
+    2: _SINCE_2,
+    3: {"moot": frozenset(AUTHOR_NAMES), "cluster": frozenset({"Cancelled"})},
+    4: dict.fromkeys(("moot", "cluster"), frozenset({"Context"})),
+}
 """By format: the names that code of older formats does not have."""
 
 

@@ -29,10 +29,22 @@ _NAMED: Final = re.compile(r"(?:\A|(?<=\n)|(?<=\. ))([a-z_]+(?:, [a-z_]+)*|[A-Z_
 GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Base classes": ("Document", "Record", "Event", "Refused", "Aggregate"),
     "Declarations": ("field", "on", "read", "anyone", "latest", "link", "links", "measure"),
-    "Handler arguments": ("Command", "Cancelled", "Random", "Maybe", "Before", "Request", "Principal", "InvalidName"),
+    "Handler arguments": (
+        "Command",
+        "Context",
+        "Cancelled",
+        "Random",
+        "Maybe",
+        "Before",
+        "Request",
+        "Principal",
+        "InvalidName",
+    ),
     "State": ("Table", "Text", "OrderedSet", "Tally", "Blob", "Presence", "StaleEdit"),
     "HTTP responses": ("Response", "BadRequest"),
 }
+_ALIASES: Final = {"Context": "Command"}
+"""Alternative names, each with the name under which the page describes the class."""
 _GUIDES: Final = {
     "Document.simulate": "testing.md",
     "Record": "state.md#fields-and-records",
@@ -161,6 +173,14 @@ def page() -> str:
     for title, names in GROUPS.items():
         lines += ["", f"## {title}"]
         for name in names:
+            if original := _ALIASES.get(name):
+                lines += [
+                    "",
+                    f"### {name}",
+                    "",
+                    f"An alias of [`{original}`](#{original.lower()}). Both names refer to the same class.",
+                ]
+                continue
             lines += ["", f"### {name}", "", _summary(name, AUTHOR_NAMES[name])]
             if attributes := [line for line in described(AUTHOR_NAMES[name]) if line.startswith("- ")]:
                 lines += ["", *attributes]

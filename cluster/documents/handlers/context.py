@@ -518,6 +518,10 @@ class Command(FlowCalls):
         events.emit(event, to)
 
 
+Context = Command
+"""An alias of `Command`, the context that handlers receive as `ctx`."""
+
+
 def ask_ids(seed: bytes) -> Iterator[str]:
     """The ids of what the command with this seed asks, in order."""
     stream = Stream(seed, b"moot.ask")

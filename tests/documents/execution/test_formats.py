@@ -123,6 +123,27 @@ def test_each_format_keeps_its_rules(name: str) -> None:
     assert (told(body, 1), told(body, 2)) == (before, now)
 
 
+@pytest.mark.parametrize("package", ["moot", "cluster"])
+def test_context_is_an_alias_of_command_from_format_4_on(package: str) -> None:
+    """Nodes of 0.3.0 do not have the name, so no format that they accept may have it."""
+    source = f"""
+from {package} import Command, Context, Document, anyone, on
+
+class Echo(Document):
+    gate = anyone
+
+    @on.message
+    def echo(self, ctx: Context) -> str:
+        assert Context is Command
+        return str(ctx.sender)
+"""
+    instance = loaded(source, format=4).new(DocumentId("echo", "one"))
+    assert instance.run(Invocation("", b"{}", ANN, 0, bytes(32), 1)).code is Code.OK
+    assert instance.run(Invocation("echo", b"{}", ANN, 0, bytes(32), 2)).answer == b'"ann@local"'
+    with pytest.raises(InvalidBundle, match=f"{package}.Context is not available"):
+        loaded(source, format=3)
+
+
 def test_modules_of_format_1_hold_functions_of_python() -> None:
     imports = "from html import escape\nfrom itertools import accumulate\nfrom math import floor, prod\n"
     assert loaded(f"{imports}SHOWN = (repr, int, round)\n{TOP}", format=1).semantics == 1
