@@ -1,10 +1,10 @@
 """The allowlist of attributes that author code may read on Python's own types.
 
-The list has the public attributes of Python 3.11. Whatever else the running interpreter has on these types raises
-AttributeError, as it does on 3.11, so a new Python adds nothing until the list does.
+The list contains the public attributes of Python 3.11. Any other attribute of these types raises AttributeError, as it does on
+3.11, so a new Python version exposes nothing until it is added to the list.
 
-Only the names in `CHECKED_NAMES` are looked at when code runs: the instrumentation turns `value.name` into
-`owner_of(value, "name").name` for them. Every other attribute costs nothing.
+Only the names in `CHECKED_NAMES` are checked at run time: for those, instrumentation rewrites `value.name` to `owner_of(value,
+"name").name`. Other attributes have no overhead.
 """
 
 from __future__ import annotations
@@ -116,18 +116,18 @@ _LISTED: Final[dict[type, str]] = {
     type(functools.cmp_to_key(max)): "obj",
     property: "deleter fdel fget fset getter setter",
     abc.ABCMeta: "register",
-    # Types that have no attribute for authors, so that they get none
+    # Types that expose no attributes to authors, listed so that new versions add none
     **dict.fromkeys((enum.EnumType, enum.IntFlag, enum.StrEnum, SafeUUID, msgspec.Struct, typing.TypeVar), ""),
     **dict.fromkeys((types.FunctionType, types.GenericAlias, types.UnionType, enumerate, zip, reversed), ""),
 }
-"""By class: the attributes that it has, or that it inherits from a class that is not listed itself."""
+"""The allowed attributes of each class, including those that it inherits from an unlisted class."""
 
 _WITHDRAWN: Final = frozenset({"mro", "copy_with", "safe", "unknown", "unsafe"})
-"""Attributes of Python 3.11 whose results differ between versions. Code before format 4 still has them."""
+"""Attributes of Python 3.11 whose results differ between versions. They are available only before bundle format 4."""
 
 
 def _unlisted() -> dict[type, frozenset[str]]:
-    """By class: the public attributes that it defines under this interpreter, and that the list does not have."""
+    """Return, for each class, the public attributes that it defines on this interpreter but that are not allowed."""
     allowed: dict[type, set[str]] = {}
     for listed, names in _LISTED.items():
         for kind in listed.__mro__:
@@ -144,11 +144,11 @@ _PARSERS: Final[dict[type, Callable[[str], Any]]] = {
     datetime: iso_8601.datetime_from,
 }
 CHECKED_NAMES: Final = UNLISTED_NAMES | {"fromisoformat"} | ({"time"} if sys.version_info >= (3, 14) else set())
-"""The names for which `owner_of` may do anything but return its argument."""
+"""The names for which `owner_of` may raise or return a substitute."""
 
 
 def is_listed(value: Any, name: str) -> bool:
-    """Whether author code may read this attribute. Those of its own classes, and of Moot's, it always may."""
+    """Return whether author code may read this attribute. Attributes of the author's and Moot's classes are always allowed."""
     if name in _WITHDRAWN and METER.semantics < 4:
         return True
     if name in getattr(value, "__dict__", ()) and not isinstance(value, type):
@@ -164,7 +164,7 @@ def is_listed(value: Any, name: str) -> bool:
 
 
 def owner_of(value: Any, name: str) -> Any:
-    """The object from which author code reads `value.name`: the value itself, or one that has Moot's own implementation.
+    """Return the object from which author code reads `value.name`: the value itself, or a proxy with Moot's implementation.
 
     Raises AttributeError for an attribute that is not on the allowlist.
     """
@@ -172,19 +172,20 @@ def owner_of(value: Any, name: str) -> Any:
         raise AttributeError(f"{name} is not available to documents", name=name, obj=value)
     if name == "fromisoformat" and (parser := _PARSERS.get(value if value.__class__ is type else value.__class__)):
         return SimpleNamespace(fromisoformat=parser)
-    if name == "time" and value.__class__ is UUID:  # Python 3.14 reads versions 6 and 7 by their own layouts
+    if name == "time" and value.__class__ is UUID:  # Python 3.14 decodes versions 6 and 7 differently
         return SimpleNamespace(time=(value.time_hi_version & 0x0FFF) << 48 | value.time_mid << 32 | value.time_low)
     return value
 
 
 class _Listed(type):
-    """The metaclass of the patterns in `PATTERNS`."""
+    """The metaclass of the `match` patterns in `PATTERNS`, whose instance check tests the attribute allowlist."""
 
     def __instancecheck__(cls, value: object) -> bool:
         return is_listed(value, cls.__name__)
 
 
 PATTERNS: Final = {name: _Listed(name, (str,), {"__slots__": ()}) for name in UNLISTED_NAMES}
-"""By attribute: a class whose pattern matches the values that may show it. As a subclass of `str`, it passes the whole subject
-on to its one subpattern, so it can enclose `case Point(name=...)`.
+"""For each attribute, a class whose pattern matches the values on which that attribute is allowed.
+
+As a subclass of `str`, it passes the whole subject to its one subpattern, so it can wrap `case Point(name=...)`.
 """

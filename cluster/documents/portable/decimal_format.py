@@ -1,7 +1,7 @@
-"""Format specifications of decimals, with one grammar and one layout for every Python.
+"""Formats decimals with the same grammar and layout on every Python version.
 
-Which options the interpreter accepts depends on its version, and on the libmpdec that it was built with. So the interpreter
-only rounds the number and writes its digits; the sign, the grouping and the padding are added here.
+The options that the interpreter accepts depend on its version and on the libmpdec that it was built with. The interpreter
+therefore only rounds the number and produces its digits; this module adds the sign, the grouping and the padding.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _SPEC: Final = re.compile(
     re.VERBOSE,
 )
 _PARTS: Final = re.compile(r"(-?)([0-9]*)(\.[0-9]*)?(.*)")
-"""The sign, the whole part, the fraction, and the exponent or the name of a special value."""
+"""Matches the sign, the integer part, the fraction, and the exponent or the name of a special value."""
 
 
 def format_decimal(number: Decimal, spec: str) -> str:
@@ -39,7 +39,7 @@ def format_decimal(number: Decimal, spec: str) -> str:
 
 
 def _grouped(digits: str, separator: str | None, width: int) -> str:
-    """Digits in groups of three, with leading zeros up to a width."""
+    """Group the digits in threes, padding with leading zeros to `width`."""
     if separator is None:
         return digits.zfill(width)
     digits = digits.zfill(width - (width - 1) // 4)

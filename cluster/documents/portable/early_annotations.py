@@ -1,10 +1,10 @@
 """Eager evaluation of annotations, for interpreters that defer it (PEP 649, Python 3.14).
 
-A deferred annotation is evaluated when a name may mean something else: `items: list[int]` would subscript the class's own
-method `list`. A forward reference would load on some nodes and fail on others. So annotations are rewritten into ordinary
-expressions that run where Python 3.11 to 3.13 evaluate them.
+By the time a deferred annotation is evaluated, a name may have been rebound: `items: list[int]` would subscript the class's own
+method `list`. A forward reference would also load on some nodes and fail on others. Annotations are therefore rewritten into
+ordinary expressions that run at the point where Python 3.11 to 3.13 evaluate them.
 
-Invariant: the rewrite adds no step.
+Invariant: the rewrite adds no steps.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def evaluate_early(tree: ast.Module) -> None:
 
 
 def annotating(annotations: dict[str, Any]) -> Callable[[FunctionType], FunctionType]:
-    """The innermost decorator of an annotated function. It attaches the annotations, which are already evaluated."""
+    """Return the innermost decorator of an annotated function, which attaches its already evaluated annotations."""
 
     def annotate(function: FunctionType) -> FunctionType:
         function.__annotate__ = lambda _: annotations  # type: ignore[attr-defined]  # `functools.wraps` copies only this
@@ -61,7 +61,7 @@ class _Scopes(Visitor):
 
 
 def _store_annotations(node: ast.AST) -> bool:
-    """Make the annotated assignments of one scope store their annotations at once. Returns whether there were any."""
+    """Make the annotated assignments in one scope store their annotations immediately. Returns whether there were any."""
     found = False
     for child in children(node):
         if not isinstance(child, ast.FunctionDef | ast.ClassDef | ast.expr):
@@ -73,9 +73,9 @@ def _store_annotations(node: ast.AST) -> bool:
 
 
 def _evaluated(node: ast.stmt) -> list[ast.stmt]:
-    """A statement, followed by the evaluation of its annotation if it has one.
+    """Return a statement, followed by the evaluation of its annotation if it has one.
 
-    The statement stays, as `(name): None = value`, which stores no annotation, because findings look for its line.
+    The statement is kept because diagnostics look up its line. It becomes `(name): None = value`, which stores no annotation.
     """
     if not isinstance(node, ast.AnnAssign):
         return [node]

@@ -1,7 +1,7 @@
-"""`fromisoformat` of dates and times, with one grammar for every Python.
+"""`fromisoformat` for dates and times, with the same grammar on every Python version.
 
-The grammar is that of CPython 3.13, including its leniency, which deployed code relies on: one stray character may stand
-before an offset (`12:30 +01:00`), and a fraction after the hour or the minute counts as one of a second.
+The grammar is that of CPython 3.13, including its leniency, which deployed code relies on: one stray character may precede an
+offset (`12:30 +01:00`), and a fraction after the hour or the minute is read as a fraction of a second.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ _DAY_LENGTHS: Final = (7, 8, 10)
 _MIDNIGHT: Final = (0, 0, 0, 0, None)
 
 _Clock: TypeAlias = tuple[int, int, int, int]
-"""Hour, minute, second and microsecond, whose ranges are not checked yet."""
+"""Hour, minute, second and microsecond, not yet range-checked."""
 
 
 class _Malformed(Exception):
-    """The text does not follow the grammar."""
+    """Raised internally when a string does not match the ISO 8601 grammar."""
 
 
 def date_from(text: str, /) -> date:
@@ -52,7 +52,7 @@ def time_from(text: str, /) -> time:
 
 
 def datetime_from(text: str, /) -> datetime:
-    """datetime.fromisoformat(text). Any one character separates the date from the time."""
+    """datetime.fromisoformat(text). Any single character may separate the date from the time."""
     try:
         end = _end_of_day(_checked(text))
         day = _day(_encoded(text[:end]))
@@ -80,7 +80,7 @@ def _encoded(text: str) -> bytes:
 
 
 def _end_of_day(text: str) -> int:
-    """Where the date ends in the text of a datetime. The separator may be a digit or a hyphen, so week dates are ambiguous."""
+    """Return where the date ends in a datetime string. Week dates are ambiguous: the separator may be a digit or a hyphen."""
     if text[4:6] == "-W":
         return 10 if text[8:9] == "-" and not "0" <= text[10:11] <= "9" and len(text) > 9 else 8
     if week := _COMPACT_WEEK.match(text):
@@ -122,7 +122,7 @@ def _time(written: bytes) -> tuple[int, int, int, int, timezone | None]:
 
 
 def _clock(written: bytes, *, last: bool) -> _Clock:
-    """last: whether the text ends here. Otherwise an offset follows."""
+    """Parse a time of day or an offset. `last` is true if the string ends here, and false if an offset follows."""
     found = _CLOCK.fullmatch(written)
     if found is None or found["stray"] in (b".", b","):
         raise _Malformed

@@ -1,7 +1,7 @@
-"""The differences between Unicode 14, which Python 3.11 has, and the versions of Unicode in later supported Pythons.
+"""The differences between Unicode 14, which Python 3.11 uses, and the Unicode versions of later supported Pythons.
 
-Methods of `str` classify letters by Unicode 3.2, which every Python carries (sandbox/builtin_methods.py). This module covers
-what that leaves: the interpreter's own reading of names, escapes and digits, and old letters whose properties have changed.
+The methods of `str` classify characters by Unicode 3.2, which every Python includes (sandbox/builtin_methods.py). This module
+covers the rest: how the interpreter itself parses names, escapes and digits, and old characters whose properties have changed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _ADDED: Final = """
 1FA75-1FA77 1FA87-1FA89 1FA8F 1FAAD-1FAAF 1FABB-1FABF 1FAC6 1FACE-1FACF 1FADA-1FADC 1FADF 1FAE8-1FAE9 1FAF7-1FAF8
 1FBCB-1FBEF 2B739 2EBF0-2EE5D 31350-323AF
 """
-"""The code points that Unicode 15.0 to 16.0 have assigned, in hexadecimal."""
+"""The code points that Unicode 15.0 to 16.0 assigned, in hexadecimal."""
 _NEWER: Final = re.compile("[" + re.sub(r"(\w+)\s*", lambda code: chr(int(code[1], 16)), _ADDED.lstrip()) + "]")
 
 JOINERS: Final = "\u200c\u200d\u30fb\uff65"
@@ -26,14 +26,14 @@ JOINERS: Final = "\u200c\u200d\u30fb\uff65"
 NUMERALS: Final = "\u4e24\u4eac\u4fe9\u5006\u62d0\u6d1e\u7695\u79ed\u920e\u94a9"
 """Old ideographs that are numeric since Unicode 15.1."""
 WITHOUT_CAPITALS: Final = str.maketrans("\ua7dc\ua7cb", "\u019b\u0264")
-"""Takes back the capitals that Unicode 16 gave to two old letters."""
+"""A translation table that undoes the upper-case mappings that Unicode 16 added for two old letters."""
 
 
 def has_newer(text: str) -> bool:
-    """Whether a text has a character that Python 3.11 does not know and a later one does."""
+    """Return whether a string has a character that Python 3.11 does not know but a later version does."""
     return not text.isascii() and _NEWER.search(text) is not None
 
 
 def without_newer(text: str) -> str:
-    """A text with U+FFFD for each such character: no Python takes that for a letter or a digit."""
+    """Replace each character that is newer than Unicode 14 with U+FFFD, which no version treats as a letter or a digit."""
     return text if text.isascii() else _NEWER.sub("\ufffd", text)

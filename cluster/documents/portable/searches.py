@@ -1,7 +1,7 @@
-"""The error of a search for an item that a sequence does not have.
+"""A version-independent error message for a failed search in a sequence.
 
-Before Python 3.14 its text has the `repr` of the item. That calls the author's `__repr__`, and a handler that catches the error
-pays for a long text, so the wording decides the steps of a command.
+Before Python 3.14, the message contains the `repr` of the item. That calls the author's `__repr__`, and a handler that catches
+the error is charged for a long message, so the wording affects a command's step count.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ _CONTAINERS: Final = {
     "deque.index(x): x not in deque": "deque",
     "deque.remove(x): x not in deque": "deque",
 }
-"""By the texts of Python 3.14."""
+"""Maps each message of Python 3.14 to the container's name."""
 
 
 def search(find: Callable[..., T], item: Any, /, *bounds: Any) -> T:
-    """Call a method such as `items.index`, and word its error as Python 3.13 does."""
+    """Call a method such as `items.index`, and raise its error with the wording of Python 3.13."""
     try:
         return find(item, *bounds)
     except ValueError as error:

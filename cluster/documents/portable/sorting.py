@@ -1,7 +1,8 @@
-"""A stable sort that makes the same comparisons in the same order under every Python.
+"""A stable sort that makes the same comparisons in the same order on every Python version.
 
-The interpreter's algorithm changes between versions. That is invisible for numbers and texts, which it still sorts here. It
-shows when a comparison runs the author's code, which costs steps, and when the order is not total, as with nan or sets.
+The interpreter's algorithm changes between versions. That is unobservable for numbers and strings, so the interpreter still
+sorts those. It is observable when a comparison runs author code, which costs steps, or when the order is not total, as with nan
+or sets.
 """
 
 from __future__ import annotations
@@ -18,15 +19,15 @@ from cluster.ids import Principal
 _ORDERED: Final = frozenset({bool, int, float, Decimal, str, bytes, date, datetime, time, timedelta, UUID, Principal})
 _SEQUENCES: Final = frozenset({tuple, list})
 _LEVELS_MAX: Final = 4
-"""How deep tuples are searched. Keys that are nested deeper take the slower way."""
+"""The depth to which tuples are inspected. Keys that are nested deeper take the slow path."""
 
 
 def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: bool = False) -> None:
-    """items.sort(key=key, reverse=reverse). Code before format 4 gets the interpreter's."""
+    """items.sort(key=key, reverse=reverse). Before bundle format 4, this uses the interpreter's sort."""
     if METER.semantics < 4:
         items.sort(key=key, reverse=reverse)
         return
-    reverse = bool(reverse)  # Python 3.11 takes only integers
+    reverse = bool(reverse)  # Python 3.11 accepts only integers
     keys = items if key is None else [key(item) for item in items]
     if not is_totally_ordered(keys):
         places = list(range(len(keys)))
@@ -40,7 +41,7 @@ def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: boo
 
 
 def is_totally_ordered(keys: Collection[Any]) -> bool:
-    """Whether every stable sort puts these keys in the same order, or fails alike, without running the author's code."""
+    """Return whether every stable sort orders these keys identically, or fails identically, without running author code."""
     for _ in range(_LEVELS_MAX):
         kinds = set(map(type, keys))
         if float in kinds and any(key != key for key in keys if key.__class__ is float):
@@ -54,7 +55,7 @@ def is_totally_ordered(keys: Collection[Any]) -> bool:
 
 
 def _merge_sorted(places: list[int], keys: list[Any]) -> list[int]:
-    """Places in the order of their keys. Input that is in order takes one comparison for each item."""
+    """Merge-sort indexes by their keys. Sorted input takes one comparison per item."""
     runs = [[place] for place in places]
     while len(runs) > 1:
         pairs = zip(runs[::2], runs[1::2], strict=False)

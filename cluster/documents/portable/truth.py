@@ -1,8 +1,8 @@
-"""The truth value of `NotImplemented`, which is true before Python 3.14, with a warning, and a TypeError since.
+"""Keeps `NotImplemented` truthy on every version. Testing it warns before Python 3.14, and raises TypeError from 3.14 on.
 
-The rewrite slows down every condition, so it is applied only to a bundle that can get hold of the value.
+The rewrite slows down every condition, so it is applied only to bundles that can obtain the value.
 
-Invariant: the rewrite adds no step.
+Invariant: the rewrite adds no steps.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _NEVER_RETURN_IT: Final = frozenset({"__init__", "__post_init__", "__name__", "_
 
 
 def testable(value: Any) -> Any:
-    """The value, or a true stand-in for NotImplemented."""
+    """Return the value, or a truthy stand-in for NotImplemented."""
     return _STAND_IN if value is NotImplemented else value
 
 
@@ -29,7 +29,7 @@ def original(value: Any) -> Any:
 
 
 def reaches_not_implemented(trees: Iterable[ast.Module]) -> bool:
-    """Whether code names NotImplemented, or calls a special method of a base class, which may return it."""
+    """Return whether the code names NotImplemented, or calls a special method of a base class, which may return it."""
     return any(
         (isinstance(node, ast.Name) and node.id == "NotImplemented")
         or (isinstance(node, ast.Attribute) and is_special(node.attr) and node.attr not in _NEVER_RETURN_IT)
@@ -60,7 +60,7 @@ def _testable(node: ast.expr) -> ast.expr:
 
 
 class _Operands(ast.NodeTransformer):
-    """A pass over `and` and `or`, which test their operands and also return one."""
+    """A transformer for `and` and `or` expressions, which both test their operands and return one of them."""
 
     def visit_BoolOp(self, node: ast.BoolOp) -> ast.AST:
         self.generic_visit(node)

@@ -1,7 +1,7 @@
-"""Sines, tangents and their inverses: the nearest float, as nearest_floats.py has it for powers and logarithms.
+"""Correctly rounded trigonometric functions and their inverses, like the powers and logarithms in nearest_floats.py.
 
-They are sums of series of decimals. So that few terms are enough, an angle is first reduced to a part of a quarter turn, and a
-tangent to a small one.
+They are computed as power series in decimal arithmetic. To make the series converge quickly, an angle is first reduced to less
+than a quarter turn, and a tangent to a small value.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from cluster.documents.sandbox.nearest_floats import nearest, real, with_digits
 
 _HALVINGS: Final = 3
 _WIDE: Final = with_digits(430)
-"""The largest floats have 309 digits before the point. Of what is left after whole turns, 80 more are needed."""
+"""The largest floats have 309 digits before the point, and the remainder after whole turns needs 80 more."""
 
 
 def _arctangent(digits: Context, tangent: Decimal) -> Decimal:
-    """The angle of a tangent that is not negative."""
+    """Return the arctangent of a non-negative value."""
     if tangent > 1:
         return digits.subtract(_QUARTER, _arctangent(digits, digits.divide(1, tangent)))
-    for _ in range(_HALVINGS):  # to the tangent of half the angle
+    for _ in range(_HALVINGS):  # each iteration halves the angle
         root = digits.sqrt(digits.fma(tangent, tangent, 1))
         tangent = digits.divide(tangent, digits.add(1, root))
     square = digits.multiply(tangent, tangent)
@@ -42,7 +42,7 @@ _QUARTER: Final = _WIDE.multiply(2, _arctangent(_WIDE, Decimal(1)))
 
 
 def _sine(digits: Context, angle: Decimal, quarters: int = 0) -> Decimal:
-    """The sine of an angle and some quarter turns."""
+    """Return the sine of an angle plus `quarters` quarter turns."""
     whole = _WIDE.to_integral_value(_WIDE.divide(angle, _QUARTER))
     rest = digits.plus(_WIDE.subtract(angle, _WIDE.multiply(whole, _QUARTER)))
     quarters += int(whole)
@@ -57,7 +57,7 @@ def _sine(digits: Context, angle: Decimal, quarters: int = 0) -> Decimal:
 
 
 def _angle_of(digits: Context, y: Decimal, x: Decimal) -> Decimal:
-    """The angle at which a point is."""
+    """Return the angle of the point (x, y)."""
     angle = _arctangent(digits, digits.divide(y.copy_abs(), x.copy_abs()))
     if x < 0:
         angle = digits.subtract(digits.multiply(2, _QUARTER), angle)
@@ -65,12 +65,12 @@ def _angle_of(digits: Context, y: Decimal, x: Decimal) -> Decimal:
 
 
 def _other_side(digits: Context, side: Decimal) -> Decimal:
-    """The other short side of a triangle with a right angle, whose long side is 1."""
+    """Return the other leg of a right triangle whose hypotenuse is 1."""
     return digits.sqrt(digits.multiply(digits.subtract(1, side), digits.add(1, side)))
 
 
 def _function(native: Callable[[float], float], compute: Callable[[Context, Decimal], Decimal]) -> Callable[[Any], float]:
-    """A function of the module math. native: knows where there is no result, and those that need no rounding."""
+    """Build a function of `math`. `native` handles domain errors and the results that need no rounding."""
 
     def function(x: Any, /) -> float:
         charge(FUNCTION_STEPS)
@@ -98,4 +98,4 @@ ANGLES: Final[dict[str, object]] = {
     "sin": _function(math.sin, _sine),
     "tan": _function(math.tan, lambda digits, x: digits.divide(_sine(digits, x), _sine(digits, x, 1))),
 }
-"""Functions of the module math."""
+"""The trigonometric functions of the `math` module."""

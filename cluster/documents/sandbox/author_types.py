@@ -1,4 +1,4 @@
-"""What authors know types and modules as. `int` in author code is a function that charges; a list of the state is a `list`."""
+"""Defines how types and modules appear to author code, where `int` is a metered function and a state List is a `list`."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from cluster.documents.sandbox.constants import ORDINARY
 from cluster.documents.state import Dict, List, Text
 
 PREFIX: Final = "moot_bundle_"
-"""Begins the name of the package that the modules of a bundle are in."""
+"""The name prefix of the package that contains a bundle's modules."""
 _PACKAGE: Final = re.compile(rf"{PREFIX}\w+[./]")
 
 GUARDS_BY_TYPE: Final[dict[Any, Any]] = {}
 TYPES_BY_GUARD: Final[dict[Any, type]] = {}
-"""The type that each charging constructor stands for. author_builtins.py fills both tables."""
+"""Maps each guard (metered constructor) to the type that it replaces. author_builtins.py fills both tables."""
 
 _KNOWN_AS: Final[dict[type, type]] = {**ORDINARY, List: list, Dict: dict, Text: str}
 _ALSO: Final[dict[type, tuple[type, ...]]] = {dict: (dict, Dict), list: (list, List), str: (str, Text)}
-"""Types whose instances are also of the first one, for authors."""
+"""For each built-in type, the types that count as its instances in author code."""
 _RENAMED: Final = {
     "_LiteralSpecialForm": "_SpecialForm",
     "_TypedCacheSpecialForm": "_SpecialForm",
@@ -34,7 +34,7 @@ _CLOSED: Final = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleTyp
 
 
 def as_named(text: str) -> str:
-    """A text of the interpreter, with the author's modules and files under the names that the author gave them."""
+    """Remove the bundle's package prefix from an interpreter message, so that it shows the author's module and file names."""
     return _PACKAGE.sub("", text)
 
 
@@ -48,24 +48,24 @@ def type_of(value: object, /) -> Any:
 
 
 def ordinary(kind: type) -> type:
-    """The built-in type as which authors know one of ours."""
+    """Return the built-in type that authors see in place of one of Moot's types."""
     return _KNOWN_AS.get(kind, kind)
 
 
 def name_of(value: Any) -> str:
-    """The `__name__` of a class or a function. Raises AttributeError."""
+    """Return the `__name__` of a class or a function. Raises AttributeError."""
     found = TYPES_BY_GUARD.get(value, value) if callable(value) else value
     if isinstance(found, type):
         return portable_name(_KNOWN_AS.get(found, found)).lstrip("@")
     if (isinstance(found, property) or typing.get_origin(found) is typing.Union) and METER.semantics >= 4:
-        raise AttributeError("__name__")  # only some Pythons have one
+        raise AttributeError("__name__")  # only some Python versions have one
     if isinstance(found, UnionType):  # it has one since Python 3.14
         raise AttributeError("__name__")
     return str(found.__name__).lstrip("@")
 
 
 def portable_name(kind: type) -> str:
-    """The name of a class. Some of the interpreter's own have other names in other versions."""
+    """Return a version-independent name for a class. Some built-in classes have different names in different versions."""
     if kind is UnionType:
         return "UnionType"
     renamed = METER.semantics >= 4 and kind.__module__ in ("builtins", "typing")
@@ -73,7 +73,7 @@ def portable_name(kind: type) -> str:
 
 
 def is_special_form(value: object) -> bool:
-    """Whether this is a member of `typing` that is a class in some versions of Python, and an object in others."""
+    """Return whether this is a member of `typing` that is a class in some Python versions and an instance in others."""
     if METER.semantics < 4:
         return value is typing.Union
     is_union = isinstance(value, type) and portable_name(value) == "UnionType"  # since Python 3.14 that is `typing.Union`
@@ -81,14 +81,14 @@ def is_special_form(value: object) -> bool:
 
 
 def instances_of(kind: Any) -> Any:
-    """What isinstance looks for when an author names this type."""
+    """Return the types that isinstance checks for when an author names this type."""
     if METER.semantics >= 2:
         return _ALSO.get(kind, kind)
     return (str, Text) if kind is str else kind
 
 
 class _Pattern(type):
-    """`case dict():` also finds dictionaries of the state."""
+    """The metaclass of the patterns that make `case dict():` and the like also match the state's containers."""
 
     def __instancecheck__(cls, value: object) -> bool:
         kind = cls.__bases__[0]
@@ -96,23 +96,29 @@ class _Pattern(type):
 
 
 class _DictPattern(dict[Any, Any], metaclass=_Pattern):
+    """The replacement for `dict` in `match` patterns, which also matches the state's Dict."""
+
     __slots__ = ()
 
 
 class _ListPattern(list[Any], metaclass=_Pattern):
+    """The replacement for `list` in `match` patterns, which also matches the state's List."""
+
     __slots__ = ()
 
 
 class _StrPattern(str, metaclass=_Pattern):
+    """The replacement for `str` in `match` patterns, which also matches the state's Text."""
+
     __slots__ = ()
 
 
 PATTERNS: Final[dict[str, type]] = {"dict": _DictPattern, "list": _ListPattern, "str": _StrPattern}
-"""What takes the place of built-in types in patterns."""
+"""The classes that replace built-in types in `match` patterns."""
 
 
 class _Alias(type):
-    """The class of `Price` after `Price = Decimal`: it charges when it is called, and stands for the type everywhere else."""
+    """The metaclass of a type alias such as `Price = Decimal`. Calling the alias is metered; otherwise it acts as the type."""
 
     _moot_kind: type
 
@@ -135,7 +141,7 @@ class _Alias(type):
 
 
 class ChargingAlias(GenericAlias):
-    """`list[int]` as a value: it charges when it is called."""
+    """A generic alias such as `list[int]` that is used as a value. Calling it is metered."""
 
     def __call__(self, /, *arguments: Any, **named: Any) -> Any:
         return GUARDS_BY_TYPE[self.__origin__](*arguments, **named)
@@ -145,11 +151,11 @@ ChargingAlias.__name__ = ChargingAlias.__qualname__ = "GenericAlias"
 
 
 _NEWER_UUID_VERSIONS: Final = (6, 7, 8)
-"""Versions that UUID() can set since Python 3.14."""
+"""The versions that UUID() accepts only since Python 3.14."""
 
 
 class _ChargingUuid(type):
-    """UUID(text) looks through all of the text before it refuses a long one."""
+    """The metaclass that meters `UUID(text)`, which scans the whole string before it rejects a long one."""
 
     def __call__(cls, *arguments: Any, **named: Any) -> UUID:
         if METER.semantics >= 2:
@@ -167,7 +173,7 @@ class _ChargingUuid(type):
 
 
 class AuthorUuid(UUID, metaclass=_ChargingUuid):
-    """What authors import as UUID. All values are of the class that it stands for."""
+    """The class that authors import as UUID. Calling it returns an instance of the real `uuid.UUID`."""
 
     __slots__ = ()
     _moot_kind = UUID
@@ -180,8 +186,6 @@ TYPES_BY_GUARD[AuthorUuid] = UUID
 
 
 def alias_of(kind: type, methods: dict[str, Any]) -> type:
-    """What stands for a built-in type under another name. methods: those that charge, where the instrumentation leaves it to
-    the object.
-    """
+    """Return the class for an alias of a built-in type. `methods` are the metered methods that instrumentation leaves to it."""
     charging = {name: staticmethod(method) for name, method in methods.items()}
     return _Alias(kind.__name__, (kind,), {"__slots__": (), "_moot_kind": kind, **charging})

@@ -1,10 +1,10 @@
-"""Methods of built-in types whose cost follows their input, or whose results differ between versions of Python.
+"""Metered versions of built-in methods whose cost depends on their input, or whose results differ between Python versions.
 
-The instrumentation turns `value.join` into `guarded_method(value, "join")`. For built-in types that gives a function of
-this module, which charges before it works. For everything else it gives the attribute itself, so authors' own methods of
-the same name and `super()` work as usual.
+Instrumentation rewrites `value.join` to `guarded_method(value, "join")`. For a built-in type, this returns a guard: a function
+of this module that charges before it does the work. For any other type it returns the attribute itself, so `super()` and an
+author's own methods with the same name work as usual.
 
-Invariant: results are Python's, but letters are classified by Unicode 3.2, which every Python carries.
+Invariant: results match Python's, except that characters are classified by Unicode 3.2, which every Python includes.
 """
 
 from __future__ import annotations
@@ -53,14 +53,14 @@ _UNKNOWN: Final = "\ufffd"
 
 
 def guarded_method(value: Any, name: str) -> Any:
-    """`value.name`, as a method that charges if the cost follows the input."""
+    """Return `value.name`, as a metered method if its cost depends on the input."""
     kind = value.__class__
     guards = _GUARDS.get(kind)
     if guards is not None and (guard := guards.get(name)) is not None:
         return MethodType(guard, value)
     if kind in _KEYED_TYPES and name in _LOOKUP_METHODS and METER.semantics >= 4:
         return _of_keyed(getattr(value, name), name, 0)
-    if isinstance(value, _DECLARED) and name != "__name__" and not callable(value):  # such as a field that is named `count`
+    if isinstance(value, _DECLARED) and name != "__name__" and not callable(value):  # for example, a field named `count`
         found = getattr(value, name)
         return (
             _hashing(found) if found.__class__ is MethodType and name in _HASHING_METHODS and isinstance(value, Node) else found
@@ -106,15 +106,15 @@ def guarded_method(value: Any, name: str) -> Any:
 
 
 def _hashing(method: _Guard) -> _Guard:
-    """A method of the state that charges for the hash of its first argument."""
+    """Wrap a method of a state container so that it charges for hashing its first argument."""
     return lambda *items, **named: method(*map(charge_hash, items[:1]), *items[1:], **named)
 
 
 def keyed_method(value: Any, name: str) -> Any:
-    """`value.name` in a call such as `value.get(a, b)`, whose first argument is charged for in place.
+    """Return `value.name` for a call such as `value.get(a, b)`, whose first argument is charged at the call site.
 
-    If the value is a class, as in `Mapping.get(scores, key)`, the key is the second argument. Of the classes without a
-    metaclass, only Table does not charge for it itself.
+    If the value is a class, as in `Mapping.get(scores, key)`, the key is the second argument. Among classes without a
+    metaclass, only Table does not charge for that key itself.
     """
     if type(value) in _ALIAS_TYPES or value is Table or (isinstance(value, type) and type(value) is not type):
         return guarded_method(value, name)
@@ -122,13 +122,13 @@ def keyed_method(value: Any, name: str) -> Any:
 
 
 def _of_keyed(method: _Guard, name: str, place: int) -> _Guard:
-    """A method of a Table, Dict or OrderedSet that charges for the hash of each large key that it looks up.
+    """Wrap a method of a Table, Dict or OrderedSet so that it charges for hashing each large key that it looks up.
 
     place: the position of the key among the arguments.
     """
 
     def hashing(*items: Any, **named: Any) -> Any:
-        if items and place == 0 and name not in _QUERIES:  # every format pays for this key, however small it is
+        if items and place == 0 and name not in _QUERIES:  # every bundle format charges for this key, however small
             return method(charge_hash(items[0]), *items[1:], **named)
         for key in named.values() if name in _QUERIES or len(items) <= place else (items[place],):
             if key.__class__ not in SCALAR_TYPES and not is_small(key):
@@ -139,7 +139,7 @@ def _of_keyed(method: _Guard, name: str, place: int) -> _Guard:
 
 
 def _guarded_since_4(value: Any, name: str) -> Any:
-    """`value.name` for the methods that older code calls without a charge. None for all others."""
+    """Return `value.name` for a method that is metered only since bundle format 4, or None for any other method."""
     if name in _CLASS_METHOD_NAMES and (found := _of_class(value, name)) is not None:
         return found
     if name == "isdisjoint" and isinstance(value, Set) and formatting.own_method(value, name) is None:
@@ -154,7 +154,7 @@ def _guarded_since_4(value: Any, name: str) -> Any:
         make = value._make
         return lambda iterable: make(list_of(iterable))
     if name == "_replace" and (value is Text or isinstance(value, Text)):
-        raise AttributeError(name)  # it is Moot's own, and bypasses the journal
+        raise AttributeError(name)  # an internal method that bypasses the journal
     if name == "register" and isinstance(value, ABCMeta) and isinstance(value.register, MethodType):
         check_loading("register")
     if type(value) in _ALIAS_TYPES and name != "__name__":
@@ -165,7 +165,7 @@ def _guarded_since_4(value: Any, name: str) -> Any:
 
 
 def _of_class(value: Any, name: str) -> Any:
-    """A method such as `dict.fromkeys`, which is read from a value or from a subclass. None if it is not Python's own."""
+    """Return the guard of a class method like `dict.fromkeys` on an instance or subclass, or None if it is not built in."""
     kind = value if isinstance(value, type) else value.__class__
     base = next((each for each in kind.__mro__ if name in vars(each)), object)
     guard = _CLASS_METHODS.get(base, {}).get(name)
@@ -175,7 +175,7 @@ def _of_class(value: Any, name: str) -> Any:
 
 
 def _call_mixin(mixin: _Guard, name: str, receiver: Any, /, *arguments: Any, **named: Any) -> Any:
-    """`Sequence.index(receiver, ...)` and the like. A mixin is charged for only through the methods that an author wrote."""
+    """Call a mixin method such as `Sequence.index(receiver, ...)`. A mixin is metered only through the author's methods."""
     if type(receiver).__module__.startswith(PREFIX):
         return mixin(receiver, *arguments, **named)
     return guarded_method(receiver, name)(*arguments, **named)
@@ -193,20 +193,20 @@ def _searched_range(find: Any, item: Any, /) -> Any:
 
 
 def attribute_of(value: Any, name: str) -> Any:
-    """`value.name`, for a name that the source does not show and the instrumentation has not seen."""
+    """Return `value.name` for a name that is computed at run time, and that instrumentation therefore has not seen."""
     if name in CHECKED_NAMES and METER.semantics >= PORTABLE_SINCE:
         value = owner_of(TYPES_BY_GUARD.get(value, value) if value.__class__ is FunctionType else value, name)
     return guarded_method(value, name)
 
 
 def _inherits_guard(kind: type, name: str) -> bool:
-    """Whether a class with a metaclass, such as a StrEnum, has this method from a built-in type."""
+    """Return whether a class with a metaclass, such as a StrEnum, inherits this method from a built-in type."""
     owner = next((base for base in kind.__mro__ if name in vars(base) or base in _GUARDS), object)
     return METER.semantics >= 4 and name in _GUARDS.get(owner, ())
 
 
 def guarded_method_of_format_1(value: Any, name: str) -> Any:
-    """The same for code of format 1."""
+    """Like `guarded_method`, with the parameter names of bundle format 1."""
     found = guarded_method(value, name)
     if found.__class__ is MethodType and found.__func__ in _GUARDS_OF_FORMAT_1:
         return MethodType(_GUARDS_OF_FORMAT_1[found.__func__], value)
@@ -234,7 +234,7 @@ _OF_DATETIME: Final[dict[str, _Guard]] = {"fromtimestamp": moments.fromtimestamp
 
 
 def _of_moment(value: Any, name: str) -> Any:
-    """A method of a date or time, or of its class, that could depend on the clock or the machine."""
+    """Return a deterministic version of a date or time method that could depend on the clock or the host."""
     if METER.semantics >= 2:
         if name in _OF_MOMENTS and hasattr(value, name):
             return _OF_MOMENTS[name] if isinstance(value, type) else MethodType(_OF_MOMENTS[name], value)
@@ -244,7 +244,7 @@ def _of_moment(value: Any, name: str) -> Any:
 
 
 def _of_type(kind: type, name: str) -> Any:
-    """`str.join` and the like: the function, unbound."""
+    """Return an unbound method such as `str.join`."""
     if kind is date and name == "replace" and METER.semantics >= 4:
         return _replace_in_date
     if name in _CLASS_METHODS.get(kind, ()):
@@ -257,14 +257,14 @@ def _of_type(kind: type, name: str) -> Any:
 
 
 def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
-    """`date.replace`, unbound. Given a datetime, that of Python 3.11 reads memory that it has not written."""
+    """The unbound `date.replace`. Python 3.11's own version reads uninitialized memory when it is given a datetime."""
     if not isinstance(value, date):
         raise TypeError("date.replace takes a date")
     return value.replace(*parts, **named)
 
 
 def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEMS_PER_STEP) -> _Guard:
-    """A method that looks at its receiver once and returns at most as much."""
+    """Return a guard for a method that scans its receiver once and returns a result that is no larger."""
     strips = name.endswith("strip")
 
     def guarded(value: Any, /, *arguments: Any) -> Any:
@@ -303,7 +303,7 @@ def _translate(value: Any, table: Any, /, **named: Any) -> Any:
 
 
 def _entries(table: Any, letters: Iterable[str]) -> dict[int, Any]:
-    """What a table has for these letters. It may be anything with an index, also of the author."""
+    """Return a translation table's entries for these characters. The table may be any subscriptable, even the author's."""
     found = {}
     enter_call()
     for letter in letters:
@@ -363,7 +363,7 @@ _RECLASSIFIED: Final = {
     "isidentifier": dict.fromkeys(map(ord, JOINERS), "0"),
     "isnumeric": dict.fromkeys(map(ord, NUMERALS), "0"),
 }
-"""By method: characters that only some Pythons accept, and one that all do in their place."""
+"""For each method, maps the characters that only some Python versions accept to one that all versions accept."""
 
 
 def _cased(name: str) -> _Guard:
@@ -385,7 +385,7 @@ def _cased(name: str) -> _Guard:
 
 
 def in_known_letters(text: str) -> tuple[str, Callable[[str], str]]:
-    """The text with a sign in place of each letter that not every Python knows, and what puts them back in their order."""
+    """Mask the characters that are not in Unicode 3.2. Returns the masked text and a function that restores them in order."""
     if text.isascii():
         return text, str
     charge(len(text))
@@ -403,7 +403,7 @@ def in_known_letters(text: str) -> tuple[str, Callable[[str], str]]:
 def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed: bool = False) -> bytes:
     charge_items(max(length, 0))
     packed = value.to_bytes(length, byteorder, signed=signed)
-    if value and not packed and METER.semantics >= 4:  # some Pythons fit -1 into no bytes
+    if value and not packed and METER.semantics >= 4:  # some Python versions fit -1 into zero bytes
         raise OverflowError("int too big to convert")
     return packed
 
@@ -415,13 +415,13 @@ def _from_bytes(bytes: Any, byteorder: Any = "big", *, signed: bool = False) -> 
 
 
 def _is_integer(value: Any, /) -> bool:
-    return METER.semantics >= 2 or value.is_integer()  # Python has it since 3.12
+    return METER.semantics >= 2 or value.is_integer()  # int has this method only since Python 3.12
 
 
 def _replace_fields(value: Any, /, **changes: Any) -> Any:
     try:
         return value._replace(**changes)
-    except ValueError as error:  # of a name that is no field, before Python 3.13
+    except ValueError as error:  # raised for an unknown field before Python 3.13
         raise TypeError(*error.args) from error
 
 
@@ -431,7 +431,7 @@ def _fromhex(value: str, /) -> bytes:
 
 
 def _uncharged_fromhex(value: str, /) -> bytes:
-    if not isinstance(value, str):  # Python 3.14 takes bytes
+    if not isinstance(value, str):  # Python 3.14 accepts bytes
         raise TypeError(f"fromhex() argument must be str, not {name_of(type(value))}")
     return bytes.fromhex(value)
 
@@ -487,7 +487,7 @@ def _searched(name: str) -> _Guard:
 
 
 def sort_in_place(items: list[Any], by: Any = None, reverse: bool = False) -> None:
-    """Sort a list in place. Charges for the largest number of comparisons that any order could need."""
+    """Sort a list in place, charging for the worst-case number of comparisons."""
     count = len(items)
     keys = items
     if by is not None:
@@ -551,7 +551,7 @@ def _split(name: str) -> _Guard:
 
 def _splitlines(value: Any, /, *arguments: Any, **named: Any) -> Any:
     charge(1 + len(value) // 2)
-    if METER.semantics >= 4:  # Python 3.11 takes only an integer for `keepends`
+    if METER.semantics >= 4:  # Python 3.11 accepts only an integer for `keepends`
         return value.splitlines(*map(bool, arguments), **{name: bool(flag) for name, flag in named.items()})
     return value.splitlines(*arguments, **named)
 
@@ -605,5 +605,5 @@ _CLASS_METHODS: Final[dict[type, dict[str, _Guard]]] = {
 _GUARDS_OF_FORMAT_1: Final[dict[Any, _Guard]] = {}
 for _methods in (*_GUARDS.values(), *_CLASS_METHODS.values()):
     for _method_name, _guard in _methods.items():
-        _guard.__name__ = _guard.__qualname__ = _method_name  # authors may ask for it: `str.upper.__name__`
+        _guard.__name__ = _guard.__qualname__ = _method_name  # authors can read it: `str.upper.__name__`
         _GUARDS_OF_FORMAT_1[_guard] = named_as_in_format_1(f".{_method_name}", _guard)

@@ -1,6 +1,7 @@
-"""Python's `collections`, with the cost of every operation counted. Results are Python's.
+"""A metered version of the `collections` module, with the same results as Python's.
 
-The classes are Python's own, so whatever takes a dict takes a Counter. What follows the size of its operands is charged first.
+The classes subclass Python's own, so a Counter works wherever a dict does. Work that is proportional to the size of the
+operands is charged before it is done.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ NAMED_TUPLE_STEPS: Final = 1_000
 
 
 class Counter(collections.Counter[Any]):
-    """collections.Counter."""
+    """A metered `collections.Counter`."""
 
     def update(self, iterable: Any = None, /, **named: int) -> None:
         """Add counts."""
@@ -31,7 +32,7 @@ class Counter(collections.Counter[Any]):
             self._count(named, 1)
 
     def subtract(self, iterable: Any = None, /, **named: int) -> None:
-        """Take counts away."""
+        """Subtract counts."""
         self._count(iterable, -1)
         self._count(named, -1)
 
@@ -51,7 +52,7 @@ class Counter(collections.Counter[Any]):
                 self[item] = count
 
     def most_common(self, n: int | None = None) -> list[tuple[Any, int]]:
-        """The most common items first."""
+        """Return the items and their counts, most common first."""
         charge(len(self) * len(self).bit_length() // 16)
         charge_traversal(list(self.values()))
         if METER.semantics < 4 or is_totally_ordered(self.values()):
@@ -61,22 +62,22 @@ class Counter(collections.Counter[Any]):
         return items if n is None else items[: max(n, 0)]
 
     def elements(self) -> Lazy[Any]:
-        """Each item as often as it was counted."""
+        """Yield each item as many times as its count."""
         return Lazy(item for item, count in self.items() for _ in range(count) if not charge(1))  # type: ignore[func-returns-value]
 
     def total(self) -> int:
-        """The sum of all counts."""
+        """Return the sum of all counts."""
         charge_items(len(self))
         return super().total()
 
     def copy(self) -> Any:
-        """Another one with the same items."""
+        """Return a shallow copy."""
         charge_items(4 * len(self))
         return super().copy()
 
 
 def _counted(name: str) -> Callable[..., Any]:
-    """An operator of Counter, which gives a plain one."""
+    """Wrap a Counter operator so that it is metered and returns a metered Counter."""
     native = getattr(collections.Counter, name)
 
     def operate(self: Counter, *other: Any) -> Any:
@@ -97,7 +98,7 @@ for _operator in ("add", "sub", "or", "and", "pos", "neg", "iadd", "isub", "ior"
 
 
 def _compared(name: str) -> Callable[..., Any]:
-    """A comparison of Counter. It goes through both operands, and the instrumentation charges for the left one."""
+    """Wrap a Counter comparison. It scans both operands, but instrumentation charges only for the left one."""
     native = getattr(collections.Counter, name)
 
     def compare(self: Counter, other: Any) -> Any:
@@ -113,11 +114,11 @@ for _operator in ("eq", "le", "ge"):
 
 
 class _FromKeys:
-    """The constructor that mappings have beside their own."""
+    """A mixin that gives a mapping class a metered `fromkeys` constructor."""
 
     @classmethod
     def fromkeys(cls, iterable: Iterable[Any], value: Any = None) -> Any:
-        """A mapping with these keys and one value."""
+        """Return a mapping in which each of these keys has the same value."""
         made: Any = cls()
         for key in list_of(iterable):
             made[charge_hash(key)] = value
@@ -125,33 +126,33 @@ class _FromKeys:
 
 
 class DefaultDict(_FromKeys, collections.defaultdict[Any, Any]):
-    """collections.defaultdict."""
+    """A metered `collections.defaultdict`."""
 
     def __init__(self, factory: Callable[[], Any] | None = None, /, *items: Any, **named: Any) -> None:
         super().__init__(factory)
         guarded_method(self, "update")(*items, **named)
 
     def copy(self) -> Any:
-        """Another one with the same items."""
+        """Return a shallow copy."""
         charge_items(4 * len(self))
         return super().copy()
 
 
 class OrderedDict(_FromKeys, collections.OrderedDict[Any, Any]):
-    """collections.OrderedDict."""
+    """A metered `collections.OrderedDict`."""
 
     def __init__(self, *items: Any, **named: Any) -> None:
         super().__init__()
         guarded_method(self, "update")(*items, **named)
 
     def copy(self) -> Any:
-        """Another one with the same items."""
+        """Return a shallow copy."""
         charge_items(4 * len(self))
         return super().copy()
 
 
 def _keyed(native: Callable[..., Any]) -> Callable[..., Any]:
-    """A method that takes a key, and charges for it: the instrumentation does not see it in `Counter.get(counts, key)`."""
+    """Wrap a method so that it charges for its key, which instrumentation misses in `Counter.get(counts, key)`."""
 
     def method(self: Any, /, *arguments: Any, **named: Any) -> Any:
         charge_hash(arguments[0] if arguments else named.get("key"))
@@ -166,7 +167,7 @@ for _mapping in (Counter, DefaultDict, OrderedDict):
 
 
 class Deque(collections.deque[Any]):
-    """collections.deque."""
+    """A metered `collections.deque`."""
 
     __slots__ = ()
 
@@ -174,11 +175,11 @@ class Deque(collections.deque[Any]):
         super().__init__(list_of(iterable), maxlen)
 
     def extend(self, iterable: Iterable[Any]) -> None:
-        """Put items at the end."""
+        """Append the items."""
         super().extend(list_of(iterable))
 
     def extendleft(self, iterable: Iterable[Any]) -> None:
-        """Put items in front, one after the other."""
+        """Prepend the items one at a time."""
         super().extendleft(list_of(iterable))
 
     def __getitem__(self, place: Any) -> Any:
@@ -200,7 +201,7 @@ class Deque(collections.deque[Any]):
 
 
 def _linear(name: str) -> Callable[..., Any]:
-    """A method of deque that looks at every element."""
+    """Return a metered version of a deque method that takes linear time."""
     native = getattr(collections.deque, name)
 
     def method(self: Deque, *arguments: Any) -> Any:

@@ -1,9 +1,9 @@
-"""Lists, dictionaries and sets that a module or a class holds. All documents of a node share them, so they cannot change.
+"""Immutable lists, dictionaries and sets for module and class attributes, which all documents on a node share.
 
-They are read like any others, and what is computed from them is an ordinary list, dictionary or set. The instrumentation passes
-what a module or a class assigns through `constant`. While the modules load, decorators may still put something in.
+They are read like ordinary containers, and anything computed from them is an ordinary list, dictionary or set. Instrumentation
+passes each value that a module or class assigns through `constant`. While the modules load, decorators may still add entries.
 
-An object without attributes can be held too, such as a rule that has only methods. It gets none later: see `seal`.
+A module may also hold an object without attributes, such as a rule that has only methods. `seal` prevents it from gaining any.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def _refuse(*_: object, **__: object) -> NoReturn:
 
 
 def _while_loading(native: Callable[..., Any]) -> Callable[..., Any]:
-    """A method that puts something into a constant, as long as the modules load."""
+    """Wrap a method that adds to a constant, so that it works only while the modules load."""
 
     def put(self: Any, *given: Any) -> Any:
         if not METER.loads:
@@ -35,7 +35,7 @@ def _while_loading(native: Callable[..., Any]) -> Callable[..., Any]:
 
 @known_as("list")
 class ConstantList(list[Any]):
-    """A list that cannot change."""
+    """An immutable list that is held by a module or a class."""
 
     __slots__ = ()
     append = _while_loading(list.append)
@@ -45,7 +45,7 @@ class ConstantList(list[Any]):
 
 @known_as("dict")
 class ConstantDict(dict[Any, Any]):
-    """A dictionary that cannot change."""
+    """An immutable dictionary that is held by a module or a class."""
 
     __slots__ = ()
     setdefault = _while_loading(dict.setdefault)
@@ -56,7 +56,7 @@ class ConstantDict(dict[Any, Any]):
 
 @known_as("set")
 class ConstantSet(PlainSet[Any]):
-    """A set that cannot change."""
+    """An immutable set that is held by a module or a class."""
 
     __slots__ = ()
     add = _while_loading(PlainSet.add)
@@ -70,15 +70,15 @@ class ConstantSet(PlainSet[Any]):
 
 
 ORDINARY: Final[dict[type, type]] = {ConstantList: list, ConstantDict: dict, ConstantSet: PlainSet}
-"""What authors know these types as."""
+"""The types that authors see in place of these classes."""
 
 
 ALIASES: Final[dict[Any, type]] = {}
-"""What a module holds after `Price = Decimal`, by the charging constructor (see author_types.py)."""
+"""Maps each metered constructor to the alias that a module holds after `Price = Decimal` (see author_types.py)."""
 
 
 def constant(value: Any) -> Any:
-    """What a module holds when it assigns `value`. Everything that cannot be held so is found by deploy/mutable_globals.py."""
+    """Return the immutable form of a value that a module assigns. deploy/mutable_globals.py reports values that have none."""
     if METER.semantics < 2:
         return value
     if value.__class__ is FunctionType:
@@ -103,11 +103,11 @@ def _constant(value: Any) -> Any:
 
 
 _SEALED: Final = "_moot_sealed"
-"""Where a class keeps its objects that get no attributes, by their ids."""
+"""The class attribute that holds the class's sealed instances, by id."""
 
 
 def seal(value: Any) -> None:
-    """Refuse attributes for an object of the author that has none. Other objects of its class still get them."""
+    """Forbid setting attributes on an author's object that has none. Other instances of its class are unaffected."""
     kind = type(value)
     if _SEALED not in vars(kind):
         sealed: dict[int, Any] = {}
@@ -123,5 +123,5 @@ def seal(value: Any) -> None:
 
 
 def is_sealed(kind: type) -> bool:
-    """Whether a class has objects that get no attributes."""
+    """Return whether a class has sealed instances."""
     return _SEALED in vars(kind)

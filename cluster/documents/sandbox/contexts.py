@@ -1,6 +1,6 @@
-"""`with` statements of author code, and Python's `contextlib`.
+"""Support for `with` statements in author code, and the `contextlib` module.
 
-Invariant: the end of a budget and faults of the process pass through every `with`, whatever its `__exit__` returns.
+Invariant: budget exhaustion and process faults propagate through every `with`, whatever its `__exit__` returns.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from cluster.documents.sandbox.messages import charge_caught
 
 
 class Managed:
-    """What a `with` statement of an author manages."""
+    """A wrapper around an author's context manager that keeps it from suppressing budget exhaustion or process faults."""
 
     __slots__ = ("_value",)
 
@@ -36,7 +36,7 @@ class Managed:
 
 
 class Suppress:
-    """contextlib.suppress."""
+    """The sandbox's version of `contextlib.suppress`."""
 
     __slots__ = ("_kinds",)
 
@@ -51,7 +51,7 @@ class Suppress:
 
 
 class NullContext:
-    """contextlib.nullcontext."""
+    """The sandbox's version of `contextlib.nullcontext`."""
 
     __slots__ = ("_value",)
 

@@ -1,5 +1,6 @@
-"""Python's `copy`, and what `dataclasses` has for all fields, with the cost counted. What state holds is copied to plain
-values, which belong to nobody.
+"""Metered versions of the `copy` module and of the `dataclasses` functions that visit all fields.
+
+State values are copied to plain values that are detached from the document.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ from cluster.documents.state import Dict, List, Record
 from cluster.documents.state.fields import ABSENT
 
 _SHARED: Final = (str, bytes, type, Enum, range, FrozenSet, FunctionType, MethodType, BuiltinFunctionType)
-"""What never changes is not copied."""
+"""Immutable types, whose values are shared rather than copied."""
 _CONTAINERS: Final = (tuple, list, List, dict, Dict, deque)
 OBJECT_STEPS: Final = 4
-"""Steps for copying one object or container, beside those for its parts."""
+"""The steps charged for copying one object or container, in addition to those for its children."""
 _Copying = Generator[Any, Any, Any]
-"""Yields each part of a value, is sent what takes its place, and returns the copy."""
+"""A generator that yields each child of a value, receives its replacement, and returns the copy."""
 
 
 def copy(x: Any) -> Any:
@@ -35,9 +36,9 @@ def copy(x: Any) -> Any:
 
 
 def deepcopy(x: Any) -> Any:
-    """copy.deepcopy. It does not recurse: nothing bounds how long a chain of the author's own objects is."""
+    """copy.deepcopy. It is iterative, because a chain of the author's own objects can be arbitrarily long."""
     charge_traversal(x)
-    known: dict[int, tuple[Any, Any]] = {}  # the original is kept too, so that its id stays its own
+    known: dict[int, tuple[Any, Any]] = {}  # also holds the original, so that its id is not reused
     costs: dict[int, int] = {}
     unfinished: list[tuple[Any, _Copying]] = [(x, _copying(x, known, costs))]
     made = None
@@ -53,7 +54,7 @@ def deepcopy(x: Any) -> Any:
         if part.__class__ in SCALAR_TYPES or part.__class__ is str:
             made = part
         elif id(part) in known:
-            charge(costs.get(id(part), 0))  # after a load it would be another object, and be copied again
+            charge(costs.get(id(part), 0))  # after a load, it would be a separate object that is copied again
             made = known[id(part)][1]
         else:
             made = None
@@ -62,7 +63,7 @@ def deepcopy(x: Any) -> Any:
 
 
 def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
-    """A copy whose parts are `of_part(part)`."""
+    """Return a copy whose children are `of_part(part)`."""
     copying, made = _copying(value, {}, {}), None
     while True:
         try:
@@ -73,14 +74,16 @@ def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
 
 
 def _charge_parts(count: int) -> None:
-    """Pay for copying an object with so many parts. Code before format 3 does so for nothing."""
+    """Charge for copying an object with `count` children. This is free before bundle format 3."""
     if METER.semantics >= 3:
         charge(OBJECT_STEPS + count // 2)
 
 
 def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int]) -> _Copying:
-    """Makes a copy. known: gets it before it has parts, which may contain it. costs: gets the steps for an immutable value,
-    with the immutable ones in it.
+    """Copy one value, yielding its children to the caller.
+
+    known: receives the copy before its children are copied, because they may refer back to it.
+    costs: receives the steps charged for an immutable value, including the immutable values inside it.
     """
     kind = value.__class__
     if kind in SCALAR_TYPES or isinstance(value, _SHARED):
@@ -137,17 +140,17 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
 
 
 def asdict(obj: Any, *, dict_factory: Callable[[list[tuple[str, Any]]], Any] = dict) -> Any:
-    """dataclasses.asdict, also of records."""
+    """dataclasses.asdict, extended to records."""
     return _taken_apart(obj, "asdict", lambda names, parts: dict_factory(list(zip(names, parts, strict=True))))
 
 
 def astuple(obj: Any, *, tuple_factory: Callable[[list[Any]], Any] = tuple) -> Any:
-    """dataclasses.astuple, also of records."""
+    """dataclasses.astuple, extended to records."""
     return _taken_apart(obj, "astuple", lambda names, parts: tuple_factory(parts))
 
 
 def _taken_apart(value: Any, what: str, make: Callable[[list[str], list[Any]], Any]) -> Any:
-    """A dataclass with everything in it as plain values. make: from the names and the values of its fields."""
+    """Recursively convert a dataclass to plain values. `make` builds the result from the field names and values."""
     if not _field_names(value):
         raise TypeError(f"{what}() takes a dataclass or a Record")
     charge_traversal(value)
@@ -168,13 +171,14 @@ def _field_names(value: Any) -> list[str]:
 
 
 def fields(class_or_instance: Any) -> tuple[dataclasses.Field[Any], ...]:
-    """dataclasses.fields, also of records."""
+    """dataclasses.fields, extended to records."""
     record = class_or_instance if isinstance(class_or_instance, type) else type(class_or_instance)
     if not issubclass(record, Record):
         return dataclasses.fields(class_or_instance)
     found: list[dataclasses.Field[Any]] = []
     for name, (annotation, options, _) in record._declared.items():
-        own = options.default is not ABSENT and options.default.__class__.__hash__ is not None  # all documents share the others
+        # a mutable default would be shared by all documents
+        own = options.default is not ABSENT and options.default.__class__.__hash__ is not None
         field: Any = dataclasses.field(default=options.default if own else dataclasses.MISSING)
         field.name, field.type = name, annotation
         found.append(field)

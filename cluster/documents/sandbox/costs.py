@@ -1,10 +1,10 @@
-"""Charges for comparing, hashing and traversing values, before the interpreter does it.
+"""Charges for comparing, hashing and traversing values, before the interpreter does the work.
 
-The interpreter compares, hashes and prints nested values by recursion, partly without a check of its own. What it does at
-its limit depends on the process. So nesting is bounded here first, level by level.
+The interpreter compares, hashes and prints nested values recursively, sometimes without a depth check, and its behavior at the
+recursion limit depends on the process. This module therefore bounds the nesting first, with a breadth-first traversal.
 
-Invariant: after `charge_traversal(value)` returned, looking at all of `value` once is paid for and recurses at most
-`NESTING_MAX` deep.
+Invariant: once `charge_traversal(value)` returns, one full traversal of `value` has been paid for and recurses at most
+`NESTING_MAX` levels.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ T = TypeVar("T")
 
 NESTING_MAX: Final = 64
 COMPARED_PER_STEP: Final = 64
-"""Characters that are compared or hashed for one step."""
+"""The number of characters that can be compared or hashed for one step."""
 SMALL_PARTS_MAX: Final = 8
-"""Parts of a key, at all depths together, that the price of a query includes."""
+"""The number of components of a key, at all depths combined, that the base cost of a query covers."""
 FUNCTION_STEPS: Final = 256
-"""Steps for an exponential or a logarithm."""
+"""The steps charged for an exponential or a logarithm."""
 DECIMAL_BYTES: Final = Decimal(0).__sizeof__()
-"""Of each decimal that is loaded from the state."""
+"""The size of any decimal that is loaded from the state."""
 
 SCALAR_TYPES: Final = frozenset(
     {int, bool, float, NoneType, Position, Principal, UUID, datetime, date, time, timedelta, timezone, Decimal}
@@ -40,7 +40,7 @@ SCALAR_TYPES: Final = frozenset(
 
 
 def charge_compare(value: T) -> T:
-    """Return `value` after charging for a comparison with it. Exhausts the budget when it is nested too deeply."""
+    """Charge for a comparison with `value`, and return it. Exhausts the budget if it is nested too deeply."""
     kind = value.__class__
     if kind in SCALAR_TYPES:
         return value
@@ -54,11 +54,11 @@ def charge_compare(value: T) -> T:
 
 
 def charge_hash(value: T) -> T:
-    """Return `value` after charging for its hash. Exhausts the budget when it is nested too deeply."""
+    """Charge for hashing `value`, and return it. Exhausts the budget if it is nested too deeply."""
     kind = value.__class__
     if kind in SCALAR_TYPES:
         return value
-    if kind is str:  # it keeps its hash, but it is compared with the key that is found
+    if kind is str:  # its hash is cached, but it is still compared with the matching key
         if len(value) >= CHECKED_PER_STEP:  # type: ignore[arg-type]
             charge_checked(len(value))  # type: ignore[arg-type]
         return value
@@ -67,7 +67,7 @@ def charge_hash(value: T) -> T:
 
 
 def is_small(key: Any) -> bool:
-    """Whether a key has at most `SMALL_PARTS_MAX` parts, and no long text among them."""
+    """Return whether a key has at most `SMALL_PARTS_MAX` components, none of which is a long string."""
     parts = [key]
     for part in parts:
         kind = part.__class__
@@ -83,8 +83,10 @@ def is_small(key: Any) -> bool:
 
 
 def size_of(number: object) -> int:
-    """The bytes of a number that are charged for. A decimal that the state can hold counts as it does after a load: the result
-    of an operation may still have the room that it needed before it was rounded.
+    """Return the size in bytes that is charged for a number.
+
+    A decimal that the state can hold counts at its size after a load, because the result of an operation may still have the
+    memory that it needed before rounding.
     """
     size = number.__sizeof__()
     if size > DECIMAL_BYTES and isinstance(number, Decimal) and len(number.as_tuple().digits) <= DECIMAL_DIGITS_MAX:
@@ -93,7 +95,7 @@ def size_of(number: object) -> int:
 
 
 def charge_traversal(value: object) -> int:
-    """Charge for looking at all of `value` and return the steps. Exhausts the budget when it is nested too deeply."""
+    """Charge for a full traversal of `value`, and return the steps. Exhausts the budget if it is nested too deeply."""
     before = METER.steps_left
     level: list[object] = [value]
     for _ in range(NESTING_MAX):

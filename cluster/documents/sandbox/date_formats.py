@@ -1,7 +1,7 @@
-"""`datetime.strptime`: reads dates as people write them.
+"""A locale-independent implementation of `datetime.strptime`.
 
-Python's function asks the machine for the names of days and months. Here they are English, as in its standard locale and in
-`strftime`.
+Python's function takes the names of days and months from the host's locale. Here they are always English, as in the C locale
+and in the sandbox's `strftime`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from cluster.documents.sandbox.moments import DAYS, MONTHS
 _FORMAT_CHARACTERS_MAX: Final = 256
 _FORMATS_KEPT_MAX: Final = 256
 _FORMAT_STEPS: Final = 4_000
-"""For understanding a format, once in each command."""
+"""The steps charged for compiling a format, once per command."""
 _TEXT_STEPS: Final = 32
 
 
@@ -57,11 +57,11 @@ _DIRECTIVES: Final[dict[str, tuple[str, str, Callable[[str], Any]]]] = {
         _zone,
     ),
 }
-"""What can be read: the part of a moment, how it is written, and what that means."""
+"""The supported directives, each with its datetime component, its pattern and its converter."""
 
 
 def unread(template: str) -> str:
-    """The first directive of a format that cannot be read, or that stands in it again; empty if there is none."""
+    """Return the first unsupported or repeated directive in a format, or "" if there is none."""
     seen = set()
     for directive in re.findall("%(.?)", template, re.DOTALL):
         if directive != "%" and (directive not in _DIRECTIVES or directive in seen):
@@ -95,7 +95,7 @@ def strptime(date_string: str, format: str, /) -> datetime:
 
 @lru_cache(_FORMATS_KEPT_MAX)
 def _pattern(template: str) -> re.Pattern[str]:
-    """Raises TypeError, which no handler takes for a text that is no date."""
+    """Compile a format. An invalid format raises TypeError, so that handlers do not mistake it for an invalid date."""
     if len(template) > _FORMAT_CHARACTERS_MAX:
         raise TypeError(f"the format of a date has at most {_FORMAT_CHARACTERS_MAX} characters")
     found = unread(template)
@@ -104,7 +104,7 @@ def _pattern(template: str) -> re.Pattern[str]:
     parts = []
     for part in re.findall(r"%.|\s+|[^%\s]+", template):
         if part[0] == "%" and part != "%%":
-            parts.append(f"(?P<{part[1]}>(?a:{_DIRECTIVES[part[1]][1]}))")  # or a long s would be an s of a month
+            parts.append(f"(?P<{part[1]}>(?a:{_DIRECTIVES[part[1]][1]}))")  # ASCII only, or a long s (U+017F) would match an s
         else:
             parts.append(r"\s+" if part.isspace() else re.escape(part.replace("%%", "%")))
     return re.compile("".join(parts), re.IGNORECASE)

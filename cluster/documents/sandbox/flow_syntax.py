@@ -1,15 +1,15 @@
-"""Rewrites the body of an `async def` so that each await is a statement of its own, a `Step`.
+"""Rewrites the body of an `async def` so that each await is a separate statement, a `Step`.
 
     while not (await ctx.ask(...)).present:      while True:
         self.log.append("again")                     @a1 = await ctx.ask(...)
                                                      if not not @a1.present: break
                                                      self.log.append("again")
 
-Around steps there are only `if`, `while`, `try` and `Choice`, which flows.py knows how to enter again. Statements without an
-await stay as they are. Each step has a name, by which newer code knows where a flow waits: the variable that it sets, else what
-it calls, or what the author says: `step="paid"`.
+Afterwards, steps are nested only in `if`, `while`, `try` and `Choice`, which flows.py can re-enter. Statements without an await
+are unchanged. Each step has a name, which tells upgraded code where a flow is suspended. The name is the one that the author
+gives (`step="paid"`), or else the variable that the step assigns, or else the function that it calls.
 
-Invariant: the order in which things are evaluated is that of Python. What would change it is refused.
+Invariant: Python's evaluation order is preserved. Code for which it cannot be preserved is rejected.
 """
 
 from __future__ import annotations
@@ -24,20 +24,24 @@ from cluster.documents.source import binding, children
 
 FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 PAUSES: Final = {"sleep": "after", "until": "at"}
-"""What a flow calls to let time pass, and the method of `ctx` that sets the alarm."""
+"""Maps each method that pauses a flow to the `ctx` method that sets the alarm."""
 _GROUPS: Final = ("all", "first")
 _STEP_NAME: Final = re.compile(r"[^\W\d][\w-]*\Z")
 _OWN_LINE: Final = "give it a line of its own: `answer = await ...`"
 
 Refuse = Callable[[ast.AST, str, str], None]
-"""Reports why a flow cannot be deployed: takes the place, the reason and what to write instead."""
+"""A callback that reports why a flow cannot be deployed. It takes the syntax node, the reason and a suggested fix."""
 
 
 class Step(ast.stmt):
-    """`target = await value`.
+    """A syntax node for one suspension point of a flow: the statement `target = await value`.
 
-    number: by which flows.py enters the function here. name: see above. named: whether the author chose it. text: the source of
-    the value. kept: the variables that are read later. unsure: those of them that may not be set. flow_variables.py finds both.
+    number: the number by which flows.py resumes the function here.
+    name: the name that identifies the suspension point across code upgrades.
+    named: whether the author chose the name.
+    text: the source code of the awaited value.
+    kept: the variables that are read later. Set by flow_variables.py.
+    unsure: the kept variables that may be unbound. Set by flow_variables.py.
     """
 
     _fields = ("value",)
@@ -52,9 +56,11 @@ class Step(ast.stmt):
 
 
 class Choice(ast.stmt):
-    """A `match` or `try` whose branches wait. `first` only says which branch runs, and that one follows it.
+    """A syntax node for a `match` or `try` statement whose branches contain awaits. The branches are moved after the statement.
 
-    variable: has the number of the branch, or 0. cases: `if variable == number`.
+    first: the original statement, which now only records which branch to run.
+    variable: the variable that holds the branch's number, or 0.
+    cases: the moved branches, each as `if variable == number`.
     """
 
     _fields = ("first", "cases")
@@ -67,9 +73,11 @@ class Choice(ast.stmt):
 
 
 class Site(NamedTuple):
-    """Something that a flow may wait for: it gets a handler of this name, which continues the flow.
+    """A call that a flow can await. It gets a generated handler, which resumes the flow.
 
-    kind: pause, ask or send. said: the type of the answer, or the message.
+    name: the name of the handler.
+    kind: "pause", "ask" or "send".
+    said: the answer type of an ask, or the message of a send.
     """
 
     name: str
@@ -79,7 +87,7 @@ class Site(NamedTuple):
 
 
 def own(node: ast.AST) -> Iterator[ast.AST]:
-    """A node and those below it, without the inside of functions."""
+    """Yield a node and its descendants, without descending into nested functions."""
     yield node
     if not isinstance(node, FUNCTIONS):
         for child in children(node):
@@ -91,10 +99,11 @@ def _waits(node: ast.AST) -> bool:
 
 
 class FlowSyntax:
-    """The simple form of one flow.
+    """A pass that rewrites the body of one flow so that each await is a separate statement.
 
-    flows: the names of all flows that `self` may have. body: the statements, when `rewrite` has run. steps, sites: what is in
-    them.
+    flows: the names of all flows that `self` may have.
+    body: the rewritten statements, once `rewrite` has run.
+    steps, sites: the suspension points and the awaitable calls in the body.
     """
 
     def __init__(self, function: ast.AsyncFunctionDef, flows: Set[str], refuse: Refuse) -> None:
@@ -107,11 +116,11 @@ class FlowSyntax:
         self.owner, self.ctx = [each.arg for each in (*function.args.posonlyargs, *function.args.args)][:2]
         awaits = [each for part in function.body for each in own(part) if isinstance(each, ast.Await)]
         self.awaited = {each.id for wait in awaits for each in own(wait) if isinstance(each, ast.Name)} - {self.owner, self.ctx}
-        """The variables whose values are waited for."""
+        """The variables whose values are awaited."""
         self._named: set[str] = set()
-        """The names of steps that are taken."""
+        """The step names that are in use."""
         self._said: dict[int, str] = {}
-        """The names that the author gives, by the ids of calls."""
+        """The step names that the author chose, by the id of the call."""
         for wait in awaits:
             if name := self.said_name(wait.value):
                 if name in self._named:
@@ -121,7 +130,7 @@ class FlowSyntax:
         self._loops: list[str] = []
 
     def rewrite(self, block: list[ast.stmt]) -> None:
-        """Fill `body`. The statements are changed."""
+        """Fill `body`, modifying the given statements in place."""
         self.body = self._block(block)
 
     def _block(self, block: list[ast.stmt]) -> list[ast.stmt]:
@@ -134,7 +143,7 @@ class FlowSyntax:
         return found
 
     def _simpler(self, node: ast.stmt) -> list[ast.stmt]:
-        """A statement with an await, as others that mean the same."""
+        """Rewrite a statement that contains an await into equivalent, simpler statements."""
         match node:
             case ast.Expr(value=ast.Await() as wait):
                 return [self._step(wait, "@got", "")]
@@ -172,7 +181,7 @@ class FlowSyntax:
         return [node]
 
     def _lifted(self, value: ast.expr, label: str) -> tuple[list[ast.stmt], ast.expr]:
-        """Take the await out of an expression. It must be what runs first there."""
+        """Hoist the await out of an expression, in which it must be evaluated first."""
         waits = [each for each in own(value) if isinstance(each, ast.Await)]
         if not waits:
             return [], value
@@ -218,13 +227,13 @@ class FlowSyntax:
         return node
 
     def _for(self, node: ast.For) -> list[ast.stmt]:
-        """A loop over what was there when it began. A variable has what is left of it."""
+        """Rewrite a `for` loop to iterate over a snapshot of its items. A variable holds the remaining items."""
         before, items = self._lifted(node.iter, "")
         if not _waits(ast.Module([*node.body, *node.orelse], [])):
             node.iter = items
             return [*before, _Calls(self).visit(node)]
         rest = f"for {ast.unparse(node.target)}"
-        while rest in self._loops:  # a loop inside of another one over the same variable
+        while rest in self._loops:  # nested loops with the same loop variable
             rest += "'"
         self._loops.append(rest)
         begin = ast.copy_location(assign(rest, call("rest", _Calls(self).visit(items))), node)
@@ -270,10 +279,10 @@ class FlowSyntax:
             each.body, cases = _moved([], body, variable, cases, each.body[0]) if waits else (body, cases)
         return [*before, ast.copy_location(Choice(variable, node, cases), node) if cases else node]
 
-    # What a flow waits for
+    # Awaitable calls
 
     def said_name(self, value: ast.expr) -> str:
-        """The name that the author gives to a step: `step="paid"`. It is taken out of the call."""
+        """Return the step name that the author gave (`step="paid"`), and remove that argument from the call."""
         match value:
             case ast.Call(func=ast.Attribute(value=ast.Name(id=owner)), keywords=options) if owner == self.ctx:
                 said = [
@@ -289,7 +298,7 @@ class FlowSyntax:
         return self._said.get(id(value), "")
 
     def is_wait(self, value: ast.expr) -> bool:
-        """Whether an expression is of no use unless somebody waits for it."""
+        """Return whether an expression is useless unless it is awaited."""
         match value:
             case ast.Call(func=ast.Attribute(value=ast.Name(id=owner), attr=name)) if owner == self.owner:
                 return name in self._flows
@@ -298,12 +307,12 @@ class FlowSyntax:
         return False
 
     def names_handler(self, value: ast.Call) -> bool:
-        """Whether a question is answered to a handler, `self.name`, and not to the flow."""
+        """Return whether the answer to an ask goes to a handler, `self.name`, rather than to the flow."""
         given = [*value.args[2:3], *(each.value for each in value.keywords if each.arg == "then")]
         return any(isinstance(each, ast.Attribute) and ast.unparse(each.value) == self.owner for each in given)
 
     def site(self, name: str, kind: str, said: ast.expr | None, at: ast.Call) -> ast.expr:
-        """Make a handler that continues the flow. Returns how the flow names it."""
+        """Register a handler that resumes the flow, and return the expression that refers to it."""
         called = f"{self._name}.{name}"
         count = sum(each.name.partition("+")[0] == called for each in self.sites)
         called += f"+{count + 1}" if count else ""
@@ -311,18 +320,18 @@ class FlowSyntax:
         return ast.Attribute(load(self.owner), called, ast.Load())
 
     def refuse_untyped(self, node: ast.Call) -> None:
-        """Refuse a question to which any answer would do."""
+        """Reject an ask that declares no answer type."""
         self._refuse(node, "the answer has no type", "name it behind the request: `ctx.ask(who, request, str, ...)`")
 
     def refuse_unheard(self, node: ast.expr) -> None:
-        """Refuse to make something that nobody waits for."""
+        """Reject an awaitable that is never awaited."""
         self._refuse(node, "nobody waits for this", f"write `await {_shown(node)}`")
 
 
 def _moved(
     chosen: list[ast.stmt], body: list[ast.stmt], variable: str, cases: list[ast.If], at: ast.AST
 ) -> tuple[list[ast.stmt], list[ast.If]]:
-    """Move a branch behind its statement. Returns what stays there, and all moved ones."""
+    """Move a branch after its statement. Returns the code that replaces it, and all branches moved so far."""
     number = ast.Constant(len(cases) + 1)
     case = ast.If(ast.Compare(load(variable), [ast.Eq()], [number]), body, [])
     for each in (case, *chosen, *body, say := assign(variable, number)):
@@ -332,7 +341,7 @@ def _moved(
 
 
 class _Replaced(ast.NodeTransformer):
-    """Puts a variable into the place of an await."""
+    """A transformer that replaces one await with a variable."""
 
     def __init__(self, wait: ast.Await, name: str) -> None:
         self._wait, self._name = wait, name
@@ -342,10 +351,11 @@ class _Replaced(ast.NodeTransformer):
 
 
 class _Calls(ast.NodeTransformer):
-    """Gives what a flow can wait for the handler that continues it: `ctx.sleep(delay)` becomes an alarm, and so on.
+    """A transformer that attaches a resume handler to each awaitable call in a flow. For example, `ctx.sleep(delay)` becomes an
+    alarm.
 
-    name: of the step. Without it this is a statement that does not wait. It may make what is waited for later in the same part:
-    `question = ctx.ask(...)`.
+    name: the name of the step. It is empty for a statement without an await, which may still create an awaitable for later in
+    the same segment: `question = ctx.ask(...)`.
     """
 
     def __init__(self, flow: FlowSyntax, name: str = "") -> None:
@@ -377,7 +387,7 @@ class _Calls(ast.NodeTransformer):
         return self._feeding(binding(node.target), node)
 
     def _feeding(self, name: str, node: ast.stmt) -> ast.AST:
-        """A statement that makes something and keeps it under this name."""
+        """Visit a statement that stores its result in the variable `name`."""
         before = self._name, self._sends
         self._name, self._sends = name, name in self._flow.awaited
         self.generic_visit(node)
@@ -421,19 +431,19 @@ def _called(value: ast.expr) -> str:
 
 
 def _set_by(node: ast.stmt) -> str:
-    """The names that a statement sets: variables, or fields of the document."""
+    """Return the variables or document fields that a statement assigns, joined into a step name."""
     targets = node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []
     parts = [part for target in targets for part in (target.elts if isinstance(target, ast.Tuple | ast.List) else [target])]
     return "_".join([part.attr if isinstance(part, ast.Attribute) else binding(part) for part in parts]).strip("_")
 
 
 def _shown(value: ast.expr) -> str:
-    """`ctx.sleep(...)`."""
+    """Abbreviate an expression for a message, as in `ctx.sleep(...)`."""
     return f"{ast.unparse(value.func)}(...)" if isinstance(value, ast.Call) else ast.unparse(value)
 
 
 def _of_handler(node: ast.AST) -> Iterator[ast.AST]:
-    """The nodes of an `except` block, without those of other ones inside."""
+    """Yield the nodes of an `except` block, excluding nested `except` blocks and functions."""
     yield node
     for child in children(node):
         if not isinstance(child, (ast.ExceptHandler, *FUNCTIONS)):
@@ -441,8 +451,10 @@ def _of_handler(node: ast.AST) -> Iterator[ast.AST]:
 
 
 def _runs_first(value: ast.expr) -> ast.expr | None:
-    """The part of an expression that is evaluated first. Reading a variable does not count, because nobody else can change it,
-    unless the expression does.
+    """Return the subexpression that is evaluated first.
+
+    Reading a variable does not count unless the expression itself assigns one, because nothing else can change a local
+    variable.
     """
     sets = any(isinstance(each, ast.NamedExpr) for each in own(value))
     passed = ast.Constant if sets else (ast.Name, ast.Constant)

@@ -1,10 +1,9 @@
-"""Finds the variables that a flow keeps while it waits: those that are read after a step, before anything sets them.
+"""Finds the variables that a suspended flow must store: those that are read after a step, before they are assigned again.
 
-The usual analysis of live variables, from the end of the function to its beginning. What is live at the top of a loop is known
-only when its body has been looked at. So all is looked at again until that changes no more, which takes as many rounds as loops
-are inside each other.
+This is a standard backward liveness analysis. The variables that are live at the head of a loop are known only after its body
+has been analyzed, so the analysis iterates to a fixed point. That takes as many rounds as the loops are nested deep.
 
-Invariant: too many variables may be kept, never too few.
+Invariant: the analysis may keep too many variables, but never too few.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _NONE: Final[_Names] = frozenset()
 
 
 def find_kept(body: Sequence[ast.stmt], parameters: Sequence[str], lists: Set[str], refuse: Refuse) -> None:
-    """Fill `kept` and `unsure` of all steps in the body of a flow. lists: the fields of the document with lists of records."""
+    """Fill `kept` and `unsure` for every step of a flow. `lists` names the document fields that hold lists of records."""
     bindings = list(_bindings(body))
     live = _Live(frozenset(name for name, _ in bindings if name[:1] != "@") | frozenset(parameters))
     while live.changed:
@@ -32,23 +31,23 @@ def find_kept(body: Sequence[ast.stmt], parameters: Sequence[str], lists: Set[st
 
 
 def _bindings(parts: Sequence[ast.AST]) -> Iterator[tuple[str, ast.AST]]:
-    """Each place at which a flow itself sets a variable, with the variable."""
+    """Yield each variable that the flow itself binds, with the binding node."""
     for node in parts:
         if isinstance(node, Step):
             yield node.target, node
         elif name := binding(node):
             yield name, node
-        if isinstance(node, COMPREHENSIONS):  # only `:=` sets a variable outside of these
+        if isinstance(node, COMPREHENSIONS):  # only `:=` binds a variable outside a comprehension
             yield from ((binding(each.target), each) for each in own(node) if isinstance(each, ast.NamedExpr))
         elif not isinstance(node, (ast.ClassDef, *FUNCTIONS)):
             yield from _bindings(children(node))
 
 
-# Which names a statement reads and sets
+# The names that a statement reads and assigns
 
 
 def _read(node: ast.AST) -> _Names:
-    """The names that a statement or expression reads from outside of itself."""
+    """Return the free variables that a statement or expression reads."""
     match node:
         case ast.Name(id=name, ctx=ast.Load() | ast.Del()):
             return frozenset((name,))
@@ -60,7 +59,7 @@ def _read(node: ast.AST) -> _Names:
             inside = {name for name, _ in _bindings([node.args, *parts])}
             return (_all(parts) - inside) | kept | _all(defaults_of(node)) | _all(getattr(node, "decorator_list", []))
         case ast.ListComp() | ast.SetComp() | ast.DictComp() | ast.GeneratorExp():
-            first = node.generators[0].iter  # it is evaluated outside
+            first = node.generators[0].iter  # evaluated in the enclosing scope
             inside = {name for generator in node.generators for name, _ in _bindings([generator.target])}
             return (_all([each for each in children(node) if each is not first]) - inside) | _read(first)
     return _all(children(node))
@@ -71,7 +70,7 @@ def _all(nodes: Sequence[ast.AST]) -> _Names:
 
 
 def _targets(node: ast.AST) -> _Names:
-    """The names that a plain statement sets whenever it ends without an error."""
+    """Return the names that a simple statement always assigns if it completes normally."""
     match node:
         case ast.Assign(targets=targets) | ast.Delete(targets=targets):
             return frozenset(name for target in targets for name in _names_in(target))
@@ -85,7 +84,7 @@ def _targets(node: ast.AST) -> _Names:
 
 
 def _names_in(target: ast.expr) -> Iterator[str]:
-    """The variables among targets, such as `first, *rest`, without those that only name a place: `rows[key]`."""
+    """Yield the variables in a target such as `first, *rest`, excluding those in a subscript such as `rows[key]`."""
     match target:
         case ast.Name(id=name):
             yield name
@@ -97,7 +96,7 @@ def _names_in(target: ast.expr) -> Iterator[str]:
 
 
 class _Elsewhere(NamedTuple):
-    """What is read after a `break`, after a `continue`, and where an exception is caught."""
+    """The live variables at the targets of jumps: after a `break`, after a `continue`, and at an exception handler."""
 
     broken: _Names = _NONE
     continued: _Names = _NONE
@@ -105,16 +104,20 @@ class _Elsewhere(NamedTuple):
 
 
 class _Live:
-    """One analysis. names: the variables of the flow. changed: whether another round is needed."""
+    """The liveness analysis of one flow.
+
+    names: the flow's variables.
+    changed: whether another round is needed.
+    """
 
     def __init__(self, names: _Names) -> None:
         self.changed = True
         self._names = names
         self._heads: dict[int, _Names] = {}
-        """What is live at the top of each loop, as far as it is known."""
+        """The variables known so far to be live at the head of each loop."""
 
     def before(self, block: Sequence[ast.stmt], after: _Names, elsewhere: _Elsewhere) -> _Names:
-        """What is live before a block. after: behind it."""
+        """Return the variables that are live before a block, given those that are live `after` it."""
         for each in reversed(block):
             after = self._before(each, after, elsewhere) | elsewhere.raised
         return after
@@ -164,7 +167,7 @@ class _Live:
 
     def _try(self, node: ast.Try, after: _Names, elsewhere: _Elsewhere) -> _Names:
         broken, continued, raised = elsewhere
-        if node.finalbody:  # it runs on every way out
+        if node.finalbody:  # it runs on every exit path
             after, broken, continued, raised = (self.before(node.finalbody, each, elsewhere) for each in (after, *elsewhere))
         outer = _Elsewhere(broken, continued, raised)
         for handler in node.handlers:
@@ -173,12 +176,13 @@ class _Live:
         return self.before(node.body, self.before(node.orelse, after, outer), _Elsewhere(broken, continued, raised))
 
 
-# Which variables may not be set
+# Definite assignment
 
 
 def _mark_unsure(block: Sequence[ast.stmt], known: _Names | None) -> _Names | None:
-    """Fill `unsure` of the steps in a block. known: the variables that are set for sure before it. Returns those that are after
-    it, or None if it never ends.
+    """Fill `unsure` for the steps in a block, given the variables `known` to be assigned before it.
+
+    Returns the variables that are definitely assigned after the block, or None if it never completes normally.
     """
     for each in block:
         if known is None:
@@ -194,7 +198,7 @@ def _surely_set(node: ast.stmt, known: _Names) -> _Names | None:
             return known | {node.target}
         case Choice():
             after = _surely_set(node.first, known)
-            for case in node.cases:  # what `first` does before it chooses may not have ended
+            for case in node.cases:  # `first` may not have completed before it chose the branch
                 after = _in_both(after, _mark_unsure(case.body, known))
             return after
         case ast.If():
@@ -222,7 +226,7 @@ def _in_both(one: _Names | None, other: _Names | None) -> _Names | None:
     return other if one is None else one if other is None else one & other
 
 
-# What cannot wait
+# Values that cannot be kept across an await
 
 _EXCEPTION: Final = "an exception: keep its text, or what it carries"
 
@@ -230,7 +234,7 @@ _EXCEPTION: Final = "an exception: keep its text, or what it carries"
 def _refuse_unstorable(
     body: Sequence[ast.stmt], bindings: Sequence[tuple[str, ast.AST]], lists: Set[str], refuse: Refuse
 ) -> None:
-    """Refuse steps that would keep what no state can hold, if the source says so wherever it sets the variable."""
+    """Reject steps that would keep a variable if every assignment to it gives a value that the state cannot hold."""
     held: dict[int, str] = {}
     steps: list[Step] = []
     for node in (each for part in body for each in own(part)):
@@ -257,7 +261,7 @@ def _refuse_unstorable(
 
 
 def _unstorable(value: ast.expr, lists: Set[str]) -> str:
-    """What an expression gives, if no state can hold it. Elements of lists have no name by which they could be found again."""
+    """Describe an expression's value if the state cannot hold it, or return "". List elements have no stable identity."""
     match value:
         case ast.Subscript(value=ast.Attribute(value=ast.Name(id="self"), attr=name), slice=key) if name in lists:
             return "" if isinstance(key, ast.Slice) else "an element of a list: keep its position, or use a Table"
@@ -269,6 +273,6 @@ def _unstorable(value: ast.expr, lists: Set[str]) -> str:
             return "a function"
         case ast.GeneratorExp():
             return "a generator: keep a list"
-        case ast.Name(id=name) if name[0] == "@":  # what was caught by a handler that waits
+        case ast.Name(id=name) if name[0] == "@":  # an exception caught by an `except` block that awaits
             return _EXCEPTION
     return ""

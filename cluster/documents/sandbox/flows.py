@@ -1,4 +1,4 @@
-"""Turns an `async def` of a document into a function that can be entered at each `await`, so that a flow that waits is data.
+"""Compiles a document's `async def` into a function that can resume at each `await`, so that a suspended flow is plain data.
 
     async def buy(self, ctx):             def buy@(self, ctx, @at, @flow):
         for seat in self.wanted:              if not @at: for seat = @rest(self.wanted)
@@ -12,12 +12,12 @@
                                                   receipt = @received(@flow)
                                                   self.paid[seat] = receipt
 
-The author's `if`, `while` and `try` stay. On its way to an await, the function passes through them and skips all other
-statements. So tracebacks, breakpoints and the budget work as for any handler. `buy` itself only says what is to run, as a
-coroutine does.
+The author's `if`, `while` and `try` statements are preserved. To resume at an await, the function passes through them and skips
+all other statements, so tracebacks, breakpoints and the step budget work as in any handler. Like a coroutine function, `buy`
+itself only returns a description of the call.
 
-Each question, pause or message gets a handler of the name of its step. So whatever holds for pending handlers holds for flows
-too. handlers/flows.py has what the rewritten functions call. This file runs before instrument.py.
+Each ask, pause or message gets a handler named after its step, so the rules for pending handlers also apply to flows.
+handlers/flows.py has the runtime that the rewritten functions call. This pass runs before instrument.py.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ from cluster.documents.sandbox.instrument import yields
 from cluster.documents.source import bases_in, children, classes_in, parameters_of, walk
 
 AGAIN: Final = " again"
-"""Ends the name of the handler that runs a part of a flow again."""
+"""The name suffix of the handler that retries a segment of a flow."""
 MACHINE: Final = "@"
-"""Ends the name of the function that can be entered at each await."""
+"""The name suffix of the resumable function."""
 
 
 class FlowFinding(NamedTuple):
-    """Why a flow cannot be deployed."""
+    """A diagnostic that explains why a flow cannot be deployed."""
 
     line: int
     code: str
@@ -48,11 +48,11 @@ class FlowFinding(NamedTuple):
     replacement: str
 
 
-# The other checks of the source look at this
+# The form of the source that the other checks analyze
 
 
 class _Plain(ast.NodeTransformer):
-    """A flow as if nothing waited: the checks of handlers then hold for it."""
+    """A transformer that removes `async` and `await`, so that the checks for handlers also apply to flows."""
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AST:
         self.generic_visit(node)
@@ -65,20 +65,20 @@ class _Plain(ast.NodeTransformer):
 
 
 def plain(tree: ast.Module) -> ast.Module:
-    """The module without `async def` and `await`. The tree is changed."""
+    """Remove `async` and `await` from a module in place, and return it."""
     changed: ast.Module = _Plain().visit(tree)
     return changed
 
 
 def flows_in(trees: Iterable[ast.Module]) -> frozenset[str]:
-    """The names of all flows in these modules. A name that is also that of a plain method is left out."""
+    """Return the names of all flows in these modules, except names that a regular method also has."""
     methods = [part for each in classes_in(trees) for part in each.body]
     waiting = {part.name for part in methods if isinstance(part, ast.AsyncFunctionDef)}
     return frozenset(waiting - {part.name for part in methods if isinstance(part, ast.FunctionDef)})
 
 
 def records_in(trees: Iterable[ast.Module]) -> frozenset[str]:
-    """The names of the records that these modules define."""
+    """Return the names of the Record classes that these modules define."""
     bases = bases_in(trees)
     found = {"Record"}
     while new := {name for name, above in bases.items() if above & found} - found:
@@ -87,10 +87,10 @@ def records_in(trees: Iterable[ast.Module]) -> frozenset[str]:
 
 
 def lower(tree: ast.Module, flows: Set[str], documents: Set[str], records: Set[str] = frozenset[str]()) -> list[FlowFinding]:
-    """Rewrite the flows of a module, or find why they cannot be deployed. The tree is changed.
+    """Rewrite the flows of a module in place, and return the reasons why any of them cannot be deployed.
 
-    flows, records: see `flows_in` and `records_in`. documents: the names of document classes, and of those from which they
-    derive.
+    flows, records: see `flows_in` and `records_in`.
+    documents: the names of the document classes and their base classes.
     """
     findings: list[FlowFinding] = []
 
@@ -116,7 +116,7 @@ def lower(tree: ast.Module, flows: Set[str], documents: Set[str], records: Set[s
 
 
 def _lists_in(document: ast.ClassDef, records: Set[str]) -> Iterator[str]:
-    """The fields of a class with lists of what can change."""
+    """Yield the fields of a class that are lists of mutable values."""
     for part in document.body:
         match part:
             case ast.AnnAssign(ast.Name(name), ast.Subscript(ast.Name("list"), ast.Name(item))) if item in records:
@@ -126,7 +126,7 @@ def _lists_in(document: ast.ClassDef, records: Set[str]) -> Iterator[str]:
 
 
 def _refuse_lost(method: ast.stmt, flows: Set[str], refuse: Refuse) -> None:
-    """Refuse flows that a handler calls and does not start: nothing would happen."""
+    """Reject a handler that calls a flow without starting it, because the call would have no effect."""
     for node in walk(method):
         match node:
             case ast.Expr(value=ast.Call(func=ast.Attribute(value=ast.Name(id="self"), attr=name))) if name in flows:
@@ -136,7 +136,7 @@ def _refuse_lost(method: ast.stmt, flows: Set[str], refuse: Refuse) -> None:
 
 
 class _Flow:
-    """One `async def`."""
+    """The compiler for one flow, which turns its `async def` into regular methods."""
 
     def __init__(self, function: ast.AsyncFunctionDef, flows: Set[str], lists: Set[str], refuse: Refuse) -> None:
         self._function = function
@@ -163,7 +163,7 @@ class _Flow:
         return True
 
     def lowered(self) -> list[ast.stmt]:
-        """The functions that take its place in the class."""
+        """Return the functions that replace the flow in its class."""
         if not self._is_possible():
             return []
         function, name = self._function, self._function.name
@@ -189,11 +189,11 @@ class _Flow:
 
 
 def _handler(site: Site) -> ast.stmt:
-    """The handler that continues a flow at one of its steps."""
+    """Return the handler that resumes a flow at one of its steps."""
     names = ("self", "ctx") if site.kind == "pause" else ("self", "ctx", "value")
     taken = arguments(*names)
     decorator: ast.expr = load("@handles")
-    if site.said is not None and site.kind == "ask":  # as texts, because the names may be those of later classes
+    if site.said is not None and site.kind == "ask":  # a string annotation, because it may name a class that is defined later
         taken.args[-1].annotation = ast.Constant(ast.unparse(site.said))
     elif site.said is not None:
         decorator = call("hears", ast.Lambda(arguments(), copy.deepcopy(site.said)))
@@ -201,11 +201,11 @@ def _handler(site: Site) -> ast.stmt:
     return ast.copy_location(ast.FunctionDef(site.name, taken, [resume], [decorator], None), site.at)
 
 
-# The function that can be entered at each await
+# The resumable function
 
 
 def _fresh() -> ast.expr:
-    """Whether the function is not on its way to an await."""
+    """Return the condition that the function is running normally, rather than skipping to an await."""
     return ast.UnaryOp(ast.Not(), load("@at"))
 
 
@@ -214,7 +214,10 @@ def _either(*tests: ast.expr) -> ast.expr:
 
 
 class _Entered:
-    """Makes the way to each step. `@at` has the number of the one that the function goes to, and 0 once it is there."""
+    """A pass that rewrites a flow's body so that execution can skip directly to any step.
+
+    `@at` holds the number of the target step, and is reset to 0 once execution reaches it.
+    """
 
     def __init__(self, body: Sequence[ast.stmt]) -> None:
         self._inside: dict[int, frozenset[int]] = {}
@@ -222,7 +225,7 @@ class _Entered:
             self._note(each)
 
     def _note(self, node: ast.AST) -> frozenset[int]:
-        """Find the steps inside of each statement."""
+        """Record the steps inside each statement."""
         found = frozenset((node.number,)) if isinstance(node, Step) else frozenset[int]()
         for child in () if isinstance(node, Step | ast.expr) else children(node):
             found |= self._note(child)
@@ -237,7 +240,7 @@ class _Entered:
         return ast.Compare(load("@at"), [ast.In()], [ast.Tuple([ast.Constant(each) for each in sorted(steps)], ast.Load())])
 
     def block(self, block: Sequence[ast.stmt], *, passing: bool = False) -> list[ast.stmt]:
-        """passing: whether the function may also go to a step behind this block."""
+        """Rewrite a block. `passing` is true if execution may also skip past it to a later step."""
         last = max((place for place, each in enumerate(block) if id(each) in self._inside), default=-1)
         found: list[ast.stmt] = []
         skipped: list[ast.stmt] = []
@@ -271,20 +274,20 @@ class _Entered:
             case ast.Try():
                 node.body = self.block(node.body, passing=bool(self._steps(node.orelse)))
                 node.orelse = self.block(node.orelse)
-                if node.finalbody:  # it runs when the block ends, and not when the flow begins to wait
+                if node.finalbody:  # it must run when the block exits, but not when the flow suspends
                     waits = ast.Attribute(load("@flow"), "suspended", ast.Load())
                     node.finalbody = [ast.If(ast.UnaryOp(ast.Not(), waits), node.finalbody, [])]
         return [node]
 
     def _test(self, test: ast.expr, body: Sequence[ast.stmt], orelse: Sequence[ast.stmt]) -> ast.expr:
-        """The condition of a branch, which is also taken on the way to a step in it."""
+        """Extend a branch's condition so that the branch is also taken when skipping to a step inside it."""
         steps = self._steps(body)
         go = ast.BoolOp(ast.And(), [_fresh(), test])
         return _either(self._goes_into(steps), go) if steps else go
 
 
 def _await(step: Step) -> list[ast.stmt]:
-    """Begin to wait, or go on with what has come."""
+    """Return the code that suspends at a step, or resumes there with the result."""
     back: list[ast.stmt] = [assign("@at", ast.Constant(0))]
     if step.kept:
         names = ast.Tuple([store(each) for each in step.kept], ast.Store())

@@ -1,7 +1,7 @@
-"""The parameters of Python's functions in code of format 1, where they had names of our own.
+"""The parameter names of Python's functions in bundle format 1, where they differed from Python's own.
 
-`round(2.675, digits=2)` worked there, and `round(2.675, ndigits=2)` failed. Both must stay so, because replays come to the same
-results, also beside nodes of release 0.1.
+In that format, `round(2.675, digits=2)` works and `round(2.675, ndigits=2)` fails. Both behaviors must be preserved so that
+replays give the same results, including in a cluster with nodes of release 0.1.
 """
 
 from __future__ import annotations
@@ -53,17 +53,19 @@ _PARAMETERS: Final = {
     "math.perm": "number count",
     "math.prod": "items | start",
 }
-"""By the name of a function, with a dot in front for a method. `*`: more may follow, without a name. After `|` are those
-that are given by name alone.
+"""The parameters of each function. A method's name starts with a dot.
+
+`*` means that more positional arguments may follow, and the parameters after `|` are keyword-only.
 """
 
 
 def named_as_in_format_1(name: str, function: Any) -> Any:
-    """What code of format 1 has under this name, if others have `function`."""
+    """Return the version of `function` that bundle format 1 has under this name."""
     if name not in _PARAMETERS or isinstance(function, type):
         return function
     by_place, _, by_name = _PARAMETERS[name].partition("|")
-    places, others = tuple(by_place.split()), tuple(by_name.split())  # modules hold the function, and so nothing that changes
+    # tuples, because modules hold the function and must be immutable
+    places, others = tuple(by_place.split()), tuple(by_name.split())
 
     def named_otherwise(*arguments: Any, **named: Any) -> Any:
         if len(arguments) > len(places) and places[-1] != "*":

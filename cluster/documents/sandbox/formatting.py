@@ -1,10 +1,10 @@
-"""str, repr, f-strings and format for author code.
+"""Deterministic, metered versions of str, repr, f-strings and format for author code.
 
-Python shows an object without `__str__` by its address in memory. Here such objects are shown by the name of their type. Texts
-of exceptions are in messages.py.
+Python shows an object without `__str__` by its memory address, but here it is shown by its type name. messages.py handles
+exception messages.
 
-Invariant: the text of a value follows from the value alone, and its length is paid for. Nesting deeper than
-`costs.NESTING_MAX` exhausts the budget.
+Invariant: the text of a value depends only on the value, and is charged by its length. Nesting deeper than `costs.NESTING_MAX`
+exhausts the budget.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from cluster.ids import Position, Principal
 from cluster.other_name import PACKAGE
 
 SPEC = re.compile(r"(?:.?[<>=^])?[-+ ]?z?#?0?(\d*)[_,]?(?:\.(\d+))?([bcdeEfFgGosxX%]?)\Z", re.DOTALL)
-"""How texts and numbers are written."""
+"""The supported format specifications for strings and numbers."""
 _OURS: Final = f"{PACKAGE}."
 _PERCENT = re.compile(r"%(?:\((\w*)\))?([-#0 +]*)(\d*)(?:\.(\d+))?([diouxXeEfFgGcrsa%])")
 _DIGITS_MAX: Final = 4300
@@ -49,7 +49,7 @@ _SHOWN_BY_PYTHON: Final = frozenset(
     {range, date, datetime, time, timedelta, timezone, EllipsisType, NotImplementedType}
     | {type(date.min.isocalendar()), type(date.min.timetuple())}
 )
-"""Types whose `repr` is the same in every Python, and short."""
+"""The types whose `repr` is short and identical in every Python version."""
 _formatter = Formatter()
 
 
@@ -65,7 +65,7 @@ def text_of(value: object) -> str:
 
 
 def _text_in_error(value: object) -> str:
-    """The text that `InvalidName(value)` keeps. Code before format 4 gets it for nothing."""
+    """Return the message that `InvalidName(value)` stores. This is free before bundle format 4."""
     return text_of(value) if METER.runs and METER.semantics >= 4 else str(value)
 
 
@@ -85,25 +85,25 @@ def escape_html(s: str, quote: bool = True) -> str:
 
 
 def quote(string: str, safe: str = "/", encoding: None = None, errors: None = None) -> str:
-    """urllib.parse.quote(string, safe). Addresses are UTF-8."""
+    """urllib.parse.quote(string, safe). URLs are always encoded as UTF-8."""
     if encoding is not None or errors is not None:
         raise ValueError("addresses are UTF-8: leave encoding and errors out")
-    charge_items(12 * len(string))  # up to four bytes, and each as %XX
+    charge_items(12 * len(string))  # up to four bytes per character, each as %XX
     return urllib.parse.quote(_plain_text(string), _plain_text(safe))
 
 
 def _plain_text(value: object) -> str:
-    """An argument that should be a string. Python's own text of other values may have an address in it."""
+    """Convert an argument that should be a string. Python's own `str` of other values may contain a memory address."""
     return str(value) if isinstance(value, str | Text) or METER.semantics < 4 else text_of(value)
 
 
 def _as_read(template: str) -> str:
-    """A template as its syntax is read: with the letters and digits that every Python knows."""
+    """Return a template for parsing, with the characters masked that only some Python versions recognize."""
     return without_newer(template) if METER.semantics >= 4 else template
 
 
 def format_value(value: object, conversion: str = "", spec: str = "") -> str:
-    """format(value, spec) after a conversion r, s or a: one part of an f-string."""
+    """Format one field of an f-string: format(value, spec), after an optional conversion r, s or a."""
     if conversion:
         value = text_of(value) if conversion == "s" else repr_of(value)
         if conversion == "a":
@@ -178,13 +178,13 @@ def format_percent(template: Any, arguments: Any) -> str:
 
 
 def _check_digits(number: Decimal) -> None:
-    """Refuse a decimal that Python would refuse to write as an integer, but only after it has computed all the digits."""
+    """Reject a decimal that is too long to print as an integer. Python would do so only after computing all its digits."""
     if number and number.adjusted() >= _DIGITS_MAX:
         raise ValueError(f"an integer is written with at most {_DIGITS_MAX} digits")
 
 
 def format_template(template: str, /, *arguments: object, **named: object) -> str:
-    """template.format(...). Fields name an argument and nothing inside of it: a template cannot reach attributes or items."""
+    """template.format(...). A field can only name an argument, so a template cannot access attributes or items."""
     return _expand(template, arguments, named, [0], 2)
 
 
@@ -234,7 +234,7 @@ def _charge_for_width(width: str | None, precision: str | None) -> None:
 
 
 def own_method(value: object, name: str) -> Callable[..., object] | None:
-    """A special method that the author wrote, never one of the interpreter."""
+    """Return the bound special method if the author defined it, or None if it is missing or built in."""
     for kind in type(value).__mro__:
         method = kind.__dict__.get(name)
         if method is not None:
@@ -243,13 +243,13 @@ def own_method(value: object, name: str) -> Callable[..., object] | None:
 
 
 def is_authored(function: object) -> bool:
-    """Whether a function was compiled from a bundle. Only those have the builtins of author_builtins.py."""
+    """Return whether a function was compiled from a bundle. Only such functions have the builtins of author_builtins.py."""
     table = function.__globals__.get("__builtins__") if isinstance(function, FunctionType) else None
     return isinstance(table, dict) and "@meter" in table
 
 
 def _own_text(shown: object, method: str) -> str:
-    """The result of an author's own method, which must be a string."""
+    """Check that an author's special method returned a string, and return it."""
     if not isinstance(shown, str):
         raise TypeError(f"{method} returned something that is not a string")
     return shown
@@ -270,7 +270,7 @@ def _text_of(value: object) -> str:
     if isinstance(value, Enum):
         if isinstance(value, IntEnum | IntFlag):
             return int.__repr__(value)
-        if value.name is None:  # a Flag without a name for its value
+        if value.name is None:  # a Flag value without a name
             return f"{type(value).__name__}({value.value})"
         return str(value.value) if isinstance(value, StrEnum) else f"{type(value).__name__}.{value.name}"
     if isinstance(value, BaseException):
@@ -320,7 +320,8 @@ def _repr_of(value: object, levels: int) -> str:
         return _repr_of_items(value, levels)  # type: ignore[arg-type]
     own = own_method(value, "__repr__")
     if own is not None:
-        # It begins to count levels anew. So those around it count as calls: two need as much of the interpreter's stack.
+        # The author's `__repr__` restarts the level count, so count the enclosing levels as calls: two levels use as much of
+        # the interpreter's stack as one call.
         calls = (NESTING_MAX - levels) // 2 if METER.semantics >= 3 else 0
         METER.calls_left -= calls
         made = own()
@@ -351,7 +352,7 @@ def _quoted(text: str) -> str:
 
 
 def _repr_of_other(value: Any, levels: int) -> str:
-    """The repr of what is shown differently, or not at all, under the rules before 2. Empty for everything else."""
+    """Return the repr of a value that bundle format 1 shows differently or not at all, or "" for any other value."""
     kind = value.__class__
     if is_special_form(value):
         return "<_SpecialForm>"

@@ -1,8 +1,8 @@
-"""Makes the code that instrument.py and flows.py insert. Its names contain `@`, so no author can write them.
+"""Builds the syntax nodes that instrument.py and flows.py insert. Inserted names contain `@`, so authors cannot use them.
 
-Inserted code is at the beginning of the code that it was inserted for: debuggers, coverage and tracebacks then show the
-author's lines. It ends there too, because the interpreter places an attribute where its expression ends, and coverage would
-show lines that did not run.
+An inserted node gets the start position of the code that it belongs to, so that debuggers, coverage and tracebacks show the
+author's lines. It also ends at that position, because the interpreter attributes an attribute access to the end of its
+expression, and coverage would otherwise report lines that did not run.
 """
 
 from __future__ import annotations
@@ -13,32 +13,32 @@ from cluster.documents.source import children, walk
 
 
 def load(name: str) -> ast.Name:
-    """An expression that reads a variable."""
+    """Return an expression that reads a variable."""
     return ast.Name(name, ast.Load())
 
 
 def store(name: str) -> ast.Name:
-    """A variable as a target."""
+    """Return a variable as an assignment target."""
     return ast.Name(name, ast.Store())
 
 
 def assign(name: str, value: ast.expr) -> ast.Assign:
-    """`name = value`."""
+    """Return the statement `name = value`."""
     return ast.Assign([store(name)], value)
 
 
 def call(name: str, *arguments: ast.expr) -> ast.Call:
-    """A call of a function that only rewritten code can name."""
+    """Return a call of a function that only rewritten code can name."""
     return ast.Call(load(f"@{name}"), list(arguments), [])
 
 
 def arguments(*names: str) -> ast.arguments:
-    """The parameters of a function."""
+    """Return the parameter list of a function."""
     return ast.arguments([], [ast.arg(each) for each in names], None, [], [], None, [])
 
 
 def place_at(node: ast.stmt | ast.ExceptHandler, statements: list[ast.stmt]) -> list[ast.stmt]:
-    """Place statements that were made for a node where it begins. The author's own nodes keep their position."""
+    """Position the statements generated for a node at the node's start. The author's own nodes keep their positions."""
     for statement in statements:
         for inner in walk(statement):
             if "lineno" in inner._attributes and not hasattr(inner, "lineno"):
@@ -47,7 +47,7 @@ def place_at(node: ast.stmt | ast.ExceptHandler, statements: list[ast.stmt]) -> 
 
 
 def place_below(node: ast.AST, line: int, column: int) -> None:
-    """Give a node and all below it that have no position that of the nearest one above."""
+    """Give each node without a position in this subtree the position of its nearest ancestor."""
     if "lineno" in node._attributes:
         if not hasattr(node, "lineno"):
             _put(node, line, column)

@@ -1,9 +1,9 @@
-"""How author code iterates: lazy iterators, and taking all items of an iterable.
+"""Metered iteration for author code: lazy iterators, and consumption of whole iterables.
 
-Work is charged item by item, before the item is taken, so an endless iterator ends with the budget.
+Each item is charged before it is consumed, so an infinite iterator stops when the budget is exhausted.
 
-Invariant: every step of a lazy iterator that runs inside another one counts as a call. A chain of them is as bounded as
-recursion is. (The interpreter's own `map` and `zip` would recurse in C.)
+Invariant: advancing a lazy iterator inside another one counts as a call, so a chain of iterators is bounded like recursion. The
+interpreter's own `map` and `zip` would recurse in C.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ DICT_VIEWS: Final[tuple[Any, ...]] = (type(_EMPTY.keys()), type(_EMPTY.items()),
 SIZED_TYPES: Final[frozenset[Any]] = frozenset(
     {list, tuple, dict, str, bytes, range, PlainSet, FrozenSet, ConstantList, ConstantDict, ConstantSet, *DICT_VIEWS}
 )
-"""Types whose length is known before their items are taken, so that all items are charged at once."""
+"""The types whose length is known in advance, so that all their items can be charged up front."""
 _SEQUENCES: Final = (str, bytes, list, tuple)
 
 
 @known_as("iterator")
 class Lazy(Iterator[ItemT], Generic[ItemT]):
-    """An iterator over a generator whose body is counted: what a generator expression, `map` or `filter` gives."""
+    """An iterator that wraps a metered generator. Generator expressions, `map` and `filter` return one."""
 
     __slots__ = ("_generator",)
     _moot_shown = "<Lazy>"
-    """What it is shown as in code of format 1."""
+    """The repr in bundle format 1."""
 
     def __init__(self, generator: collections.abc.Generator[ItemT, Any, Any]) -> None:
         self._generator: collections.abc.Generator[ItemT, Any, Any] = generator
@@ -56,18 +56,18 @@ class Lazy(Iterator[ItemT], Generic[ItemT]):
             METER.calls_left = calls_left + 1
 
     def unwrapped(self) -> Iterator[ItemT]:
-        """The generator itself, for a consumer that has counted the call."""
+        """Return the underlying generator, for a consumer that has already counted the call."""
         return self._generator
 
 
 @known_as("generator")
 class Generator(Lazy[ItemT]):
-    """What a generator function of an author gives."""
+    """The iterator that an author's generator function returns."""
 
     __slots__ = ()
 
     def send(self, value: Any) -> ItemT:
-        """Go on with a value for the `yield` that it stands at."""
+        """Resume the generator, with `value` as the result of the current `yield`."""
         METER.calls_left = calls_left = METER.calls_left - 1
         if calls_left < 0:
             METER.exhausted()
@@ -77,12 +77,12 @@ class Generator(Lazy[ItemT]):
             METER.calls_left = calls_left + 1
 
     def close(self) -> None:
-        """End it where it stands."""
+        """Close the generator."""
         self._generator.close()
 
 
 def generator(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Decorates the generator functions of authors."""
+    """Decorate an author's generator function so that it returns a `Generator`."""
 
     @functools.wraps(function)
     def make(*arguments: Any, **named: Any) -> Generator[Any]:
@@ -92,7 +92,7 @@ def generator(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def list_of(items: Iterable[T]) -> list[T]:
-    """All items as a new list. Each is charged before it is taken."""
+    """Return all items as a new list, charging for each before it is consumed."""
     kind = items.__class__
     if kind in SIZED_TYPES:
         charge_items(len(items))  # type: ignore[arg-type]
@@ -100,7 +100,7 @@ def list_of(items: Iterable[T]) -> list[T]:
     if kind is Lazy:
         enter_call()
         source: Iterable[T] = Lazy.unwrapped(items)  # type: ignore[arg-type]
-        found = list(source)  # its body is counted
+        found = list(source)  # the generator's body is already metered
         leave_call()
         return found
     found = []
@@ -113,30 +113,30 @@ def list_of(items: Iterable[T]) -> list[T]:
 
 
 def charge_copy(value: T) -> T:
-    """Return `value` after charging for a copy of all of it."""
+    """Charge for a full copy of `value`, and return it."""
     if value.__class__ in SIZED_TYPES or isinstance(value, _SEQUENCES):
         charge_items(len(value))  # type: ignore[arg-type]
     return value
 
 
 def charge_rest(value: T) -> T:
-    """Return the subject of a pattern with `*rest` or `**rest`, after charging for the types that `charge_copy` leaves out."""
+    """Charge for the subject of a `*rest` or `**rest` pattern if `charge_copy` skips its type, and return it."""
     if value.__class__ not in SIZED_TYPES and isinstance(value, dict | collections.deque | Dict | List):
         charge_visited(len(value))
     return value
 
 
 def unpacked(items: Iterable[T]) -> Iterable[T]:
-    """The operand of `*`."""
+    """Charge for the operand of `*`, and return its items."""
     return items if charge_copy(items).__class__ in SIZED_TYPES else list_of(items)
 
 
 def spread(rows: Iterable[Iterable[T]]) -> Lazy[Iterable[T]]:
-    """The rows of a loop whose target has a `*`."""
+    """Meter the rows of a loop whose target is starred."""
     return Lazy(unpacked(row) for row in rows)
 
 
 def unpacked_mapping(items: Mapping[str, T]) -> Mapping[str, T]:
-    """The operand of `**`."""
+    """Charge for the operand of `**`, and return it."""
     charge_items(len(items))
     return items

@@ -1,7 +1,7 @@
-"""Methods of dates and times that in Python may depend on the machine: here they are refused where they would.
+"""Deterministic versions of the date and time methods that can depend on the host. A call that would depend on it fails.
 
-A moment with a time zone has one timestamp everywhere. Names of days and months are English, and dates are written, as in
-Python's standard locale.
+A timezone-aware datetime has the same timestamp everywhere. Day and month names are English, and dates are formatted as in the
+C locale.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MONTHS: Final = (
 
 
 def _week(moment: date, first: int) -> int:
-    """The number of the week in its year, if weeks begin on this day (0 is Monday). Days before the first such day: week 0."""
+    """Return the week of the year for weeks that start on `first` (0 is Monday). Earlier days are in week 0."""
     return (moment.timetuple().tm_yday + 6 - (moment.weekday() - first) % 7) // 7
 
 
@@ -51,7 +51,7 @@ _DIRECTIVES: Final[dict[str, Callable[[Any], str]]] = {
     "z": lambda moment: moment.strftime("%z"),
     "Z": lambda moment: moment.tzname() or "",
     "%": lambda moment: "%",
-    "": lambda moment: "%",  # at the end of the text
+    "": lambda moment: "%",  # a trailing %
 }
 
 
@@ -64,14 +64,14 @@ _TOGETHER: Final = {
     "x": "%m/%d/%y",
     "X": "%H:%M:%S",
 }
-"""Directives that stand for several others."""
+"""Directives that expand to several others."""
 _ALL: Final = _DIRECTIVES.keys() | _TOGETHER.keys()
 _NUMBERS: Final = frozenset("wudmyYjUWGVHIMS")
-"""Directives that may have a `-` before them: `%-d` is a number without zeros in front."""
+"""Directives that accept the `-` flag: `%-d` is a number without leading zeros."""
 
 
 def unwritten(template: str) -> str:
-    """The first directive of a format that depends on the machine, or is none; empty if there is none."""
+    """Return the first directive in a format that is invalid or depends on the host, or "" if there is none."""
     for flag, directive in re.findall("%(-?)(.?)", template, re.DOTALL):
         if directive not in (_NUMBERS if flag else _ALL):
             return f"%{flag}{directive}"

@@ -1,9 +1,9 @@
-"""Powers, exponentials and logarithms of floats. The result is the float that is nearest to the exact one.
+"""Correctly rounded powers, exponentials and logarithms: each result is the float nearest to the exact value.
 
-C's functions give that float nearly always too. But where the exact result is close to the middle between two floats, some
-machines take the other one, and replicas would differ. Here more digits are computed until it is clear which float is nearer.
+The C library almost always returns that float too. But when the exact value is close to the midpoint between two floats, some
+hosts round the other way, and replicas would diverge. This module computes more digits until the rounding is unambiguous.
 
-`exp` and `ln` of Python's decimals are correctly rounded at every precision. So all versions have the same digits.
+Python's decimal `exp` and `ln` are correctly rounded at every precision, so all versions produce the same digits.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from cluster.documents.meter import charge
 from cluster.documents.sandbox.costs import FUNCTION_STEPS
 
 _POWER_BITS: Final = 256
-"""Bits to which the steps of a whole power are computed."""
+"""The precision, in bits, of the intermediate results of an integer power."""
 
 
 def with_digits(count: int) -> decimal.Context:
-    """Arithmetic with so many digits, in which nothing raises."""
+    """Return a decimal context with this precision and no traps."""
     return decimal.Context(prec=count, rounding=decimal.ROUND_HALF_EVEN, Emin=-999_999, Emax=999_999, clamp=0, traps=[])
 
 
 _FEW: Final = with_digits(26)
 _MANY: Final = with_digits(80)
-"""With so many digits nothing is near enough to the middle between two floats, except what is exactly there."""
+"""At this precision, only an exact midpoint between two floats is still ambiguous."""
 _DOUBT: Final = Decimal("1e-20")
-"""More than the share by which a result with few digits may be wrong."""
+"""An upper bound on the relative error of a low-precision result."""
 
 
 def nearest(compute: Callable[[decimal.Context], Decimal]) -> float:
-    """The float that is nearest to a number, of which any count of digits can be computed. Raises OverflowError."""
+    """Return the float nearest to a number that `compute` can evaluate at any precision. Raises OverflowError."""
     found = compute(_FEW)
     doubt = _FEW.multiply(found, _DOUBT)
     rounded = float(_FEW.add(found, doubt))
@@ -50,7 +50,7 @@ def nearest(compute: Callable[[decimal.Context], Decimal]) -> float:
 
 
 def power(base: float, exponent: float) -> float:
-    """base ** exponent. Raises ValueError where the result would be complex."""
+    """base ** exponent. Raises ValueError if the result would be complex."""
     if exponent == 0.5 and base > 0:
         return math.sqrt(base)
     charge(8)
@@ -63,19 +63,19 @@ def power(base: float, exponent: float) -> float:
         raise ValueError("a fractional power of a negative number is complex, and documents have no complex numbers")
     root = math.sqrt(base)
     numerator, denominator = root.as_integer_ratio()
-    if (numerator**2, denominator**2) == base.as_integer_ratio():  # the result may be exactly between two floats
+    if (numerator**2, denominator**2) == base.as_integer_ratio():  # the result may be an exact midpoint
         return power(root, 2 * exponent)
     charge(2 * FUNCTION_STEPS)
     return nearest(lambda digits: digits.exp(digits.multiply(Decimal(exponent), digits.ln(Decimal(base)))))
 
 
 def _is_special(base: float, exponent: float) -> bool:
-    """Whether the result, or the error, follows from a rule, so that there is nothing to round."""
+    """Return whether the result or the error is a special case that needs no rounding."""
     return base in (0, 1) or not (math.isfinite(base) and math.isfinite(exponent))
 
 
 def _whole_power(base: float, exponent: int) -> float:
-    left = min(abs(exponent), 1 << 64)  # beyond, each result is 0 or too large
+    left = min(abs(exponent), 1 << 64)  # beyond this, every result underflows or overflows
     charge(left.bit_length())
     mantissa, scale = math.frexp(abs(base))
     square, scale = int(math.ldexp(mantissa, 53)), scale - 53
@@ -92,13 +92,13 @@ def _whole_power(base: float, exponent: int) -> float:
 
 
 def _shortened(number: int, scale: int) -> tuple[int, int]:
-    """The first bits of number * 2**scale: far more than a float has, so that only its own rounding counts."""
+    """Truncate number * 2**scale to far more bits than a float has, so that only the final rounding matters."""
     cut = max(number.bit_length() - _POWER_BITS, 0)
     return number >> cut, scale + cut
 
 
 def power_of_format_1(base: Any, exponent: Any) -> float:
-    """The same in code of format 1, which has whole exponents and 0.5 only."""
+    """base ** exponent in bundle format 1, which supports only integer exponents and 0.5."""
     if exponent == 0.5 and base >= 0:
         return math.sqrt(base)
     if exponent != int(exponent) or abs(exponent) > 2048:
@@ -113,11 +113,11 @@ def power_of_format_1(base: Any, exponent: Any) -> float:
     return 1.0 / result if exponent < 0 else result
 
 
-# Functions of the module math
+# Functions of the `math` module
 
 
 def real(number: Any) -> float:
-    """The argument of a function of math as a float. Raises TypeError."""
+    """Convert the argument of a `math` function to a float. Raises TypeError."""
     return math.copysign(number, number)
 
 

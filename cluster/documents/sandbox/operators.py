@@ -1,9 +1,8 @@
-"""The operators of author code. Results are Python's; work that follows the size of the operands is charged before it is
-done.
+"""Metered operators for author code. Results match Python's, and work that depends on operand size is charged up front.
 
-Numbers are kept below 2**2048 either way, so no single operation takes long and no limit of the interpreter is ever met.
+Integers are limited to a magnitude below 2**2048, so no single operation is slow or reaches a limit of the interpreter.
 
-Invariant: none of these functions keeps anything, and each costs the same on every supported Python.
+Invariant: these functions keep no state, and each costs the same on every supported Python.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ _SHARED_TYPES: Final = (type, FunctionType, BuiltinFunctionType, MethodType, Mod
 
 
 def charge_shift(value: T) -> T:
-    """Return a list after charging for the elements that move when one is taken out of it."""
+    """Charge for the elements that shift when one is removed from a list, and return the list."""
     if value.__class__ is list:
         charge(len(value) // COMPARED_PER_STEP)  # type: ignore[arg-type]
     return value
@@ -79,14 +78,14 @@ def sliced(value: Any, start: Any, stop: Any, step: Any) -> Any:
 
 
 def sliceable(value: T) -> T:
-    """Return a value unless it is like a dictionary, for which a slice is a key since Python 3.12."""
+    """Return the value, or raise TypeError for a dict-like one, which accepts a slice as a key only since Python 3.12."""
     if isinstance(value, _DICTIONARIES) and METER.semantics >= 4:
         raise TypeError("unhashable type: 'slice'")
     return value
 
 
 class _Spliced:
-    """The list in a slice assignment. The statement has paid for copying it, but not for a value that is longer."""
+    """A proxy for the list in a slice assignment. It charges for a value longer than the list, whose copy is already paid."""
 
     __slots__ = ("_items",)
 
@@ -102,7 +101,7 @@ class _Spliced:
 
 
 def spliced(value: Any) -> Any:
-    """The target of `value[start:stop] = values`."""
+    """Return the metered target of `value[start:stop] = values`."""
     return _Spliced(value) if value.__class__ is list else value
 
 
@@ -117,7 +116,7 @@ def contains(item: Any, container: Any) -> bool:
         charge(0 if item.__class__ is int else len(container))
     elif kind is EnumType and METER.semantics >= 2:
         values = [member.value for member in container.__members__.values()]
-        return isinstance(item, container) or contains(item, values)  # Python takes values too since 3.12
+        return isinstance(item, container) or contains(item, values)  # Python also accepts values since 3.12
     elif kind is not dict and METER.semantics >= 4 and (kind in _VALUE_VIEWS or not hasattr(kind, "__contains__")):
         steps = _steps_to_compare(item)
         return item in (each for each in metered(container) if not charge(steps))  # type: ignore[func-returns-value]
@@ -134,8 +133,10 @@ def _steps_to_compare(value: object) -> int:
 
 
 def is_same(left: Any, right: Any, /) -> bool:
-    """left is right. Equal values that cannot change count as one object: whether they are one in memory differs between a
-    replica that just loaded the document and one that did not. In code of format 1 it shows.
+    """left is right, except that equal immutable values count as the same object.
+
+    Their real identity differs between a replica that just loaded the document and one that did not. Bundle format 1 exposes
+    the real identity.
     """
     if METER.semantics < 2:
         return left is right
@@ -149,7 +150,7 @@ def is_same(left: Any, right: Any, /) -> bool:
 def _is_one_value(left: Any, right: Any) -> bool:
     kind = left.__class__
     if kind is right.__class__ and isinstance(left, Flag) and METER.semantics >= 4:
-        return bool(left.value == right.value)  # which combinations the interpreter keeps depends on its version
+        return bool(left.value == right.value)  # which combinations are cached depends on the Python version
     if kind is not right.__class__ or isinstance(left, Enum):
         return left is right
     if kind in SCALAR_TYPES or kind is str or kind is bytes or kind is Blob:
@@ -163,7 +164,7 @@ def _is_one_value(left: Any, right: Any) -> bool:
 
 
 def _frozen_members(kind: Any) -> tuple[str, ...] | None:
-    """The fields of a frozen dataclass or Struct; None for every other class."""
+    """Return the fields of a frozen dataclass or Struct, or None for any other class."""
     options = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
     if options is None or not options.frozen:
         return None
@@ -174,11 +175,11 @@ def _frozen_members(kind: Any) -> tuple[str, ...] | None:
 
 
 def assignable(value: T) -> T:
-    """The owner of an attribute that is assigned. Raises AttributeError for one that outlives the command."""
+    """Check the target object of an attribute assignment. Raises AttributeError if the object outlives the command."""
     if isinstance(value, Record):
         return value
     if isinstance(value, Enum) and METER.semantics >= 2 and value._name_ not in type(value).__members__:
-        return value  # the author's `__init__` is making it
+        return value  # the author's `__init__` is still constructing it
     if isinstance(value, _SHARED_TYPES) and not (isinstance(value, partial) and METER.semantics < 2):
         raise AttributeError("classes, functions, modules and enumeration members cannot be changed by a document")
     return value
@@ -188,7 +189,7 @@ def assignable(value: T) -> T:
 
 
 def bounded(number: T) -> T:
-    """Return `number` if it is smaller than 2**2048 either way. Raises OverflowError."""
+    """Return `number`. Raises OverflowError for an integer with a magnitude of 2**2048 or more."""
     if number.__class__ is int and not -NUMBER_END < number < NUMBER_END:  # type: ignore[operator]
         raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
     return number
@@ -216,12 +217,12 @@ def iadd(left: Any, right: Any, /) -> Any:
 
 
 def _is_view(value: object) -> bool:
-    """Whether this is what `keys` or `items` gives. Python's own operators would make sets of them that are in hash order."""
+    """Return whether this is a dict view, whose built-in operators would produce a set in hash order."""
     return value.__class__ in DICT_VIEWS or (isinstance(value, KeysView | ItemsView) and METER.semantics >= 2)
 
 
 def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
-    """left - right, and other operators of sets. Where Python leaves it to a view, sets of ours do it: they keep the order."""
+    """Apply a set operator such as `-`. Where Python would delegate to a dict view, use insertion-ordered sets instead."""
     if left.__class__ in SCALAR_TYPES:
         return native(left, right)
     if not _is_view(left):
@@ -229,7 +230,7 @@ def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
             return native(left, right)
         own = getattr(left, f"__{native.__name__.strip('_')}__", None)
         if left.__class__ is MappingProxyType and METER.semantics >= 4:
-            own = None  # it would leave the operation to the view
+            own = None  # it would delegate to the view
         if own is not None and (found := own(right)) is not NotImplemented:
             return found
     return native(PlainSet(list_of(left)), PlainSet(list_of(right)))
@@ -274,7 +275,7 @@ def imul(left: Any, right: Any, /) -> Any:
 
 
 def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
-    """base ** exp, or its remainder by `mod`."""
+    """base ** exp, optionally modulo `mod`."""
     if METER.semantics < 2 and (isinstance(base, float) or isinstance(exp, float)):
         return power_of_format_1(base, exp)
     if isinstance(base, int) and isinstance(exp, int):
@@ -299,7 +300,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
             raise TypeError("a Decimal can only be raised to a whole number")
     if isinstance(exp, Decimal) and METER.semantics >= 2:
         charge(2 * FUNCTION_STEPS)
-    if mod is not None and METER.semantics >= 4:  # the operands are written out as integers
+    if mod is not None and METER.semantics >= 4:  # the operands are expanded to integers
         charge_items(sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)))
     if isinstance(mod, Decimal) and METER.semantics >= 2 and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
         raise TypeError("unsupported operand types for pow()")  # Python 3.13.0 crashes on it
@@ -316,10 +317,8 @@ def lshift(left: Any, right: Any, /) -> Any:
 
 
 def _charge_decimals(left: Any, right: Any) -> None:
-    """Charge for the length of decimal operands. Results are rounded to the precision of the context, but operands may be
-    longer.
-    """
-    if METER.semantics >= 4:  # the size of other objects changes with the interpreter
+    """Charge for the length of decimal operands, which may exceed the precision to which results are rounded."""
+    if METER.semantics >= 4:  # the size of other objects depends on the Python version
         left, right = left if left.__class__ in _NUMBERS else 0, right if right.__class__ in _NUMBERS else 0
     size = left.__sizeof__() + right.__sizeof__()
     if size > 2 * DECIMAL_BYTES:
@@ -328,7 +327,7 @@ def _charge_decimals(left: Any, right: Any) -> None:
 
 
 def _is_uncharged_dict(value: object) -> bool:
-    """Whether this is a dictionary with the operators of the interpreter. Those of a Counter charge."""
+    """Return whether this is a dictionary with built-in, unmetered operators. A Counter's operators are metered."""
     return isinstance(value, dict) and not isinstance(value, Counter)
 
 

@@ -1,10 +1,10 @@
-"""`set` and `frozenset` of author code, in insertion order.
+"""Insertion-ordered replacements for `set` and `frozenset` in author code.
 
-Python orders its sets by hash, which for strings differs from process to process. Results of these classes are in insertion
-order: first the items of the left operand, then those of the right.
+Python orders its sets by hash, and string hashes differ between processes. The results of these classes are in insertion order:
+first the items of the left operand, then those of the right.
 
-Invariant: an operation costs steps by the size of its operands, and a membership test costs one hash. These sets live for
-one command; state uses OrderedSet.
+Invariant: an operation is charged by the size of its operands, and a membership test costs one hash. These sets last for one
+command; the state uses OrderedSet.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class _InsertionOrdered(Set[T]):
-    """The operations that both kinds of sets have."""
+    """The base class of the sandbox's insertion-ordered `set` and `frozenset`."""
 
     __slots__ = ("_items",)
 
@@ -46,7 +46,7 @@ class _InsertionOrdered(Set[T]):
             return self._items.keys() == other._items.keys()
         if METER.semantics < 2 or not isinstance(other, Set):
             return NotImplemented
-        return len(self) == len(other) and self.issubset(other)  # the keys of a dictionary
+        return len(self) == len(other) and self.issubset(other)  # for example, a dict's keys
 
     def __repr__(self) -> str:
         return f"{{{', '.join(map(repr, self._items))}}}" if self._items else f"{self._name()}()"
@@ -56,7 +56,7 @@ class _InsertionOrdered(Set[T]):
         return cls.__name__
 
     def union(self, *others: Iterable[T]) -> Any:
-        """A set of everything in this one or in any other."""
+        """Return the items that are in this set or in any of the others."""
         charge_items(len(self))
         result = dict(self._items)
         for other in others:
@@ -64,7 +64,7 @@ class _InsertionOrdered(Set[T]):
         return self._of(result)
 
     def intersection(self, *others: Iterable[Any]) -> Any:
-        """A set of what is in this one and in all others."""
+        """Return the items that are in this set and in all of the others."""
         charge_items(len(self) * (1 + len(others)))
         kept = [_collect(other) for other in others]
         if len(kept) == 1:
@@ -73,7 +73,7 @@ class _InsertionOrdered(Set[T]):
         return self._of({item: None for item in self._items if all(item in other for other in kept)})
 
     def difference(self, *others: Iterable[Any]) -> Any:
-        """A set of what is in this one and in no other."""
+        """Return the items that are in this set and in none of the others."""
         charge_items(len(self) * (1 + len(others)))
         gone = [_collect(other) for other in others]
         if len(gone) == 1:
@@ -82,24 +82,24 @@ class _InsertionOrdered(Set[T]):
         return self._of({item: None for item in self._items if not any(item in other for other in gone)})
 
     def symmetric_difference(self, other: Iterable[T]) -> Any:
-        """A set of what is in exactly one of the two."""
+        """Return the items that are in exactly one of the two sets."""
         found = _collect(other)
         charge_items(len(self) + len(found))
         mine = {item: None for item in self._items if item not in found}
         return self._of(mine | {item: None for item in found if item not in self._items})
 
     def issubset(self, other: Iterable[Any]) -> bool:
-        """Whether all of this is in the other."""
+        """Return whether every item of this set is in `other`."""
         found = _collect(other)
         charge_items(len(self))
         return self._items.keys() <= found.keys()
 
     def issuperset(self, other: Iterable[Any]) -> bool:
-        """Whether all of the other is in this."""
+        """Return whether every item of `other` is in this set."""
         return _collect(other).keys() <= self._items.keys()
 
     def copy(self) -> Any:
-        """A set of the same items."""
+        """Return a shallow copy."""
         return self.union()
 
     def _of(self, items: dict[Any, None]) -> Any:
@@ -130,7 +130,7 @@ class _InsertionOrdered(Set[T]):
 
 
 class FrozenSet(_InsertionOrdered[T]):
-    """`frozenset` of author code."""
+    """The insertion-ordered replacement for `frozenset` in author code."""
 
     __slots__ = ()
 
@@ -139,49 +139,49 @@ class FrozenSet(_InsertionOrdered[T]):
 
 
 class PlainSet(_InsertionOrdered[T], MutableSet[T]):
-    """`set` of author code."""
+    """The insertion-ordered replacement for `set` in author code."""
 
     __slots__ = ()
     __hash__ = None  # type: ignore[assignment]
 
     def add(self, value: T) -> None:
-        """Put an item in, at the end if it is new."""
+        """Add an item. A new item goes at the end."""
         self._items[charge_hash(value)] = None
 
     def discard(self, value: Any) -> None:
-        """Take an item out if it is there."""
+        """Remove an item if it is present."""
         self._items.pop(charge_hash(value), None)
 
     def remove(self, value: Any) -> None:
-        """Take an item out. Raises KeyError if it is not there."""
+        """Remove an item. Raises KeyError if it is missing."""
         del self._items[charge_hash(value)]
 
     def pop(self) -> T:
-        """Take the oldest item out. Raises KeyError if there is none."""
+        """Remove and return the oldest item. Raises KeyError if the set is empty."""
         for item in self._items:
             del self._items[item]
             return item
         raise KeyError("pop from an empty set")
 
     def clear(self) -> None:
-        """Take everything out."""
+        """Remove all items."""
         self._items.clear()
 
     def update(self, *others: Iterable[T]) -> None:
-        """Put everything in the others in."""
+        """Add all items of the others."""
         for other in others:
             self._items |= _collect(other)
 
     def difference_update(self, *others: Iterable[Any]) -> None:
-        """Take everything in the others out."""
+        """Remove all items of the others."""
         self._items = self.difference(*others)._items
 
     def intersection_update(self, *others: Iterable[Any]) -> None:
-        """Keep only what is in all the others."""
+        """Keep only the items that are in all of the others."""
         self._items = self.intersection(*others)._items
 
     def symmetric_difference_update(self, other: Iterable[T]) -> None:
-        """Keep what is in exactly one of the two."""
+        """Keep only the items that are in exactly one of the two sets."""
         self._items = self.symmetric_difference(other)._items
 
     def __ior__(self, other: Any) -> Any:  # type: ignore[misc]

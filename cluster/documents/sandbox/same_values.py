@@ -1,8 +1,9 @@
-"""Immutable values that the state can hold: tuples, and frozen dataclasses and Structs.
+"""Hides the object identity of the state's immutable values: tuples, frozen dataclasses and frozen Structs.
 
-One such value in two places is one object at a replica that kept the document in memory, and two at one that loaded it.
+A value that is stored twice is one object on a replica that kept the document in memory, but two objects on a replica that
+loaded it from a checkpoint.
 
-Invariant: what a command does and costs never follows from that difference.
+Invariant: neither the behavior nor the cost of a command depends on that difference.
 """
 
 from __future__ import annotations
@@ -18,18 +19,18 @@ from cluster.documents.state import Blob
 from cluster.documents.state.frozen import is_storable
 
 _FIRST: Final = object()
-"""Marks in `METER.kept` what `first_of` has found."""
+"""The key marker for the entries that `first_of` caches in `METER.kept`."""
 
 
 def is_value(value: object) -> bool:
-    """Whether this is a tuple, or a frozen dataclass or Struct that the state could hold."""
+    """Return whether this is a tuple, or a frozen dataclass or Struct that the state could hold."""
     if isinstance(value, Struct):
         return METER.semantics >= 4 and value.__struct_config__.frozen
     return isinstance(value, tuple) or is_storable(type(value))
 
 
 def attributes_of(value: Any) -> list[str]:
-    """The attributes of a frozen dataclass or Struct. A field with `init=False` is in its dictionary only after a load."""
+    """Return the attributes of a frozen dataclass or Struct. An `init=False` field is in `__dict__` only after a load."""
     if isinstance(value, Struct):
         return list(value.__struct_fields__)
     names = [*(field.name for field in dataclasses.fields(value)), *getattr(value, "__dict__", ())]
@@ -37,15 +38,15 @@ def attributes_of(value: Any) -> list[str]:
 
 
 def first_of(value: Any) -> Any:
-    """The first object of this command that is the same value. Objects that can change are only themselves.
+    """Intern a value: return the first identical value that this command has seen. A mutable object is returned unchanged.
 
-    It costs no steps: a command looks at each object once, and has made it or has it from its state. Before format 3 every
-    object is only itself: such code may rely on a cached list for each of two equal values.
+    This costs no steps, because a command visits each object only once, and has either created it or read it from its state.
+    Before bundle format 3, nothing is interned: such code may rely on a separate cached list for each of two equal values.
     """
     kept = METER.kept
     if METER.semantics < 3 or ((id(value), _FIRST) not in kept and not is_value(value)):
         return value
-    pending: list[tuple[Any, list[Any] | None]] = [(value, None)]  # no recursion: nothing bounds how deep values are
+    pending: list[tuple[Any, list[Any] | None]] = [(value, None)]  # iterative, because the nesting depth is unbounded
     while pending:
         one, parts = pending.pop()
         if parts is not None:
@@ -59,14 +60,14 @@ def first_of(value: Any) -> Any:
 
 
 def is_alike(one: Any, other: Any) -> bool:
-    """Whether two objects are the same immutable value, so that they may be one object at another replica."""
+    """Return whether two objects are identical immutable values, which may be one object on another replica."""
     for each in (one, other):
         first_of(each)
     return _name_of(one) == _name_of(other)
 
 
 def _name_of(part: Any) -> object:
-    """What tells a part from all that are not the same. 1.0 is not 1.00, and 1 is not True."""
+    """Return a key that only identical values share. 1.0 differs from 1.00, and 1 differs from True."""
     kind = part.__class__
     if kind is str or kind is bytes or kind is int or kind is Blob:
         return kind, part

@@ -1,11 +1,10 @@
-"""Replacements for functions of Python's standard library: functools, itertools, heapq, bisect, operator, math, statistics
-and dataclasses.
+"""Metered replacements for functions of functools, itertools, heapq, bisect, operator, math, statistics and dataclasses.
 
-The results are Python's. Every item is charged before it is taken, and whole numbers stay below 2**2048.
-deploy/allowed_modules.py puts them into the modules that authors import.
+The results match Python's. Every item is charged before it is consumed, and integers stay below 2**2048.
+deploy/allowed_modules.py installs the replacements in the modules that authors import.
 
-Invariant: no iterator runs ahead of what it was asked for, except `product`, `permutations` and `combinations`. These first
-take all of their input, as the interpreter's do.
+Invariant: no iterator reads ahead, except `product`, `permutations` and `combinations`, which consume all of their input first,
+as Python's own do.
 """
 
 from __future__ import annotations
@@ -57,7 +56,7 @@ from cluster.documents.state.node import clone
 
 _MISSING: Final = object()
 _GUARD_BITS: Final = 64
-"""Bits beyond those of a float, so that only its own rounding counts."""
+"""Extra bits beyond a float's precision, so that only the final rounding matters."""
 
 
 # functools and itertools
@@ -81,7 +80,7 @@ def reduce(function: Callable[[Any, Any], Any], items: Iterable[Any], /, initial
 if sys.version_info >= (3, 14):
 
     class partial(functools.partial[Any]):
-        """functools.partial as before Python 3.14: as an attribute of a class, it binds no `self`."""
+        """A `functools.partial` that behaves as before Python 3.14: as a class attribute, it does not bind `self`."""
 
         __module__ = "functools"
         __slots__ = ()
@@ -94,8 +93,10 @@ else:
 
 
 class CachedProperty:
-    """functools.cached_property. A value is kept until the command ends. So objects that live longer, such as records and
-    members of an Enum, cost the same on every replica, whatever ran there before. Immutable values that are the same share it.
+    """A `functools.cached_property` whose cache lasts only until the end of the command.
+
+    Longer-lived objects, such as records and Enum members, therefore cost the same on every replica, regardless of what ran
+    there before. Identical immutable values share one cache entry.
     """
 
     __slots__ = ("_moot_function", "_moot_name")
@@ -126,7 +127,7 @@ class CachedProperty:
 
 
 def cache(function: Callable[..., Any], /) -> Callable[..., Any]:
-    """functools.cache. Results are kept until the command ends, as those of `cached_property`."""
+    """functools.cache. As with `cached_property`, results are cached only until the end of the command."""
 
     @functools.wraps(function)
     def cached(*arguments: Any, **named: Any) -> Any:
@@ -140,12 +141,12 @@ def cache(function: Callable[..., Any], /) -> Callable[..., Any]:
 
 
 def lru_cache(maxsize: Any = 128, typed: bool = False) -> Callable[..., Any]:
-    """functools.lru_cache. It forgets nothing before the command ends."""
+    """functools.lru_cache. It evicts nothing before the command ends."""
     return cache(maxsize) if callable(maxsize) else cache
 
 
 def wraps(wrapped: Callable[..., Any]) -> Callable[[FunctionType], FunctionType]:
-    """functools.wraps. It names a copy of the function, because all documents may share the function itself."""
+    """functools.wraps. It updates a copy of the wrapper, because all documents may share the original."""
 
     def decorate(wrapper: FunctionType) -> FunctionType:
         if wrapper.__class__ is not FunctionType:
@@ -172,7 +173,7 @@ def _each(items: Iterable[Any]) -> Iterator[Any]:
 
 
 class Chain(Lazy[Any]):
-    """itertools.chain."""
+    """A metered `itertools.chain`."""
 
     __slots__ = ()
 
@@ -203,7 +204,7 @@ def accumulate(iterable: Iterable[Any], func: Callable[[Any, Any], Any] | None =
 
 
 def groupby(iterable: Iterable[Any], key: Callable[[Any], Any] | None = None) -> Lazy[Any]:
-    """itertools.groupby. Each group is a list that is complete when it is yielded."""
+    """itertools.groupby, except that each group is a complete list."""
 
     def groups() -> Any:
         current: Any = _MISSING
@@ -310,7 +311,7 @@ def repeat(object: Any, times: int | None = None) -> Lazy[Any]:
 
 
 def _on_heap(native: Callable[..., Any]) -> Callable[..., Any]:
-    """A function of heapq that compares along one path of the heap."""
+    """Meter a heapq function that compares along one path of the heap."""
 
     def on_list(heap: Any, /, *item: Any) -> Any:
         if heap.__class__ is not list:
@@ -325,7 +326,7 @@ def _on_heap(native: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _on_state(function: Callable[..., Any], heap: List[Any], item: tuple[Any, ...]) -> Any:
-    """Do with a list of the state what a function of heapq does with a copy of it. Only the path that changed is written."""
+    """Apply a heapq function to a copy of a state list, and write back only the elements that changed."""
     before = list_of(heap)
     after = before.copy()
     found = clone(function(after, *item))
@@ -372,7 +373,7 @@ def merge(*iterables: Iterable[Any], key: Callable[[Any], Any] | None = None, re
 
 
 def _in_order(native: Callable[..., Any]) -> Callable[..., Any]:
-    """A function of bisect."""
+    """Meter a bisect function."""
 
     def guarded(a: Any, x: Any, lo: int = 0, hi: int | None = None, *, key: Callable[[Any], Any] | None = None) -> Any:
         charge((1 + len(a).bit_length()) * (1 + charge_traversal([x])) + len(a) // COMPARED_PER_STEP)
@@ -388,7 +389,7 @@ def itemgetter(item: Any, /, *more: Any) -> Callable[[Any], Any]:
 
 
 def attrgetter(name: str, /, *more: str) -> Callable[[Any], Any]:
-    """operator.attrgetter, of public attributes."""
+    """operator.attrgetter, restricted to public attributes."""
     _check_public(name, *more)
 
     def get(value: Any) -> Any:
@@ -405,7 +406,7 @@ def _check_public(*names: str) -> None:
 
 
 def methodcaller(name: str, /, *args: Any, **kwargs: Any) -> Callable[[Any], Any]:
-    """operator.methodcaller, of public methods."""
+    """operator.methodcaller, restricted to public methods."""
     _check_public(name)
     return lambda value: attribute_of(value, name)(*args, **kwargs)
 
@@ -437,13 +438,13 @@ def trunc(number: Any, /) -> int:
 
 
 def hypot(*coordinates: float) -> float:
-    """math.hypot: the nearest float, so that it is the same on every machine."""
+    """math.hypot, correctly rounded so that it is the same on every host."""
     charge(1 + 4 * len(coordinates))
     numbers = [abs(float(each)) for each in coordinates]
     largest = max(numbers, default=0.0)
     if not largest or not math.isfinite(largest) or any(map(math.isnan, numbers)):
         return math.hypot(*numbers)
-    scale = 53 - math.frexp(largest)[1]  # all numbers as multiples of one power of two, to twice the digits of a float
+    scale = 53 - math.frexp(largest)[1]  # scale all numbers by one power of two, keeping twice a float's digits
     shifted = [number * 2.0 ** (scale // 2) * 2.0 ** (scale - scale // 2) for number in numbers]
     square = sum(int(number * 2.0**_GUARD_BITS) ** 2 for number in shifted)
     root = math.isqrt(square << 2 * _GUARD_BITS)
@@ -459,7 +460,7 @@ def dist(one: Iterable[float], other: Iterable[float], /) -> float:
 
 
 def factorial(number: int, /) -> int:
-    """math.factorial, below 2**2048."""
+    """math.factorial, limited to results below 2**2048."""
     if number > 300:
         raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
     charge(1 + max(number, 0))
@@ -467,7 +468,7 @@ def factorial(number: int, /) -> int:
 
 
 def choices(native: Callable[[int, int], int]) -> Callable[[int, int], int]:
-    """math.comb and math.perm, below 2**2048."""
+    """Meter math.comb or math.perm, and limit it to results below 2**2048."""
 
     def guarded(number: int, count: int, /) -> int:
         if number > NUMBER_BITS_MAX and count > 1 and min(count, abs(number - count)) > 64:
@@ -487,7 +488,7 @@ def perm(number: int, count: int | None = None, /) -> int:
 
 
 def lcm(*integers: int) -> int:
-    """math.lcm, below 2**2048."""
+    """math.lcm, limited to results below 2**2048."""
     if METER.semantics < 2:
         return math.lcm(*integers)
     found = 1
@@ -513,8 +514,10 @@ def prod(items: Iterable[Any], /, *, start: Any = 1) -> Any:
 
 
 def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
-    """`dataclasses.dataclass`. Frozen classes are hashable: the `__hash__` that it generates calls `hash`, which authors'
-    modules do not have, so it gets globals of its own. Nothing that an author can see depends on the number.
+    """`dataclasses.dataclass`, with hashable frozen classes.
+
+    The generated `__hash__` calls `hash`, which authors' modules do not have, so it gets its own globals. Nothing that an
+    author can observe depends on the hash value.
     """
 
     def decorate(plain: type[Any]) -> type[Any]:
@@ -524,7 +527,7 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
         documented = plain.__doc__ is not None
         made: type[Any] = dataclasses.dataclass(plain, **options)
         if issubclass(made, Refused) and not documented:
-            made.__doc__ = None  # the text that @dataclass makes would be the message of the refusal
+            made.__doc__ = None  # the generated docstring would become the refusal's message
         found = made.__dict__.get("__hash__")
         if found is not None and found is not own:
             names = {"__builtins__": {"hash": hash}}
@@ -538,8 +541,11 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
 
 
 def _equality(names: list[str]) -> Callable[[Any, Any], Any]:
-    """The `__eq__` of a dataclass, as it is since Python 3.13: an object equals itself, whatever it holds. Before, two fields
-    that are one object were equal too: nan is one until the document is loaded anew.
+    """Build a dataclass's `__eq__` with the behavior of Python 3.13: an object always equals itself, and fields compare by
+    `==`.
+
+    Earlier versions also treated identical field objects as equal, but a nan is the same object only until the document is
+    reloaded.
     """
     same = " and ".join(f"self.{name} == other.{name}" for name in names) or "True"
     source = f"lambda self, other: self is other or ({same}) if other.__class__ is self.__class__ else NotImplemented"
@@ -547,7 +553,7 @@ def _equality(names: list[str]) -> Callable[[Any, Any], Any]:
 
 
 def replace(value: Any, /, **changes: Any) -> Any:
-    """dataclasses.replace, also of records."""
+    """dataclasses.replace, extended to records."""
     own = getattr(type(value), "_moot_replace", None) if METER.semantics >= 2 else None
     if own is not None:
         return own(value, **changes)
@@ -560,7 +566,7 @@ def replace(value: Any, /, **changes: Any) -> Any:
 
 def field(**options: Any) -> Any:
     """dataclasses.field."""
-    if "doc" in options:  # Python 3.14 takes it
+    if "doc" in options:  # Python 3.14 accepts it
         raise TypeError("field() got an unexpected keyword argument 'doc'")
     return dataclasses.field(**options)
 
@@ -569,7 +575,7 @@ def field(**options: Any) -> Any:
 
 
 def assert_never(arg: Any, /) -> NoReturn:
-    """typing.assert_never. Python's own would show the value with its address."""
+    """typing.assert_never. Python's own message could include the value's memory address."""
     if METER.semantics < 4:
         typing.assert_never(arg)
     raise AssertionError(f"Expected code to be unreachable, but got: {repr_of(arg)}")
@@ -579,7 +585,7 @@ def assert_never(arg: Any, /) -> NoReturn:
 
 
 def _of_data(native: Callable[..., Any]) -> Callable[..., Any]:
-    """A function of statistics."""
+    """Meter a function of `statistics`."""
 
     @functools.wraps(native)
     def guarded(data: Iterable[Any], *more: Any, **named: Any) -> Any:
@@ -587,7 +593,7 @@ def _of_data(native: Callable[..., Any]) -> Callable[..., Any]:
         charge(8 * len(items) + charge_traversal(items))
         try:
             return bounded(native(items, *more, **named))
-        except AttributeError as error:  # from the standard deviation of nan or infinity, in some Pythons
+        except AttributeError as error:  # some versions raise this for the standard deviation of nan or infinity
             if error.name == "numerator" and METER.semantics >= 4:
                 raise ValueError("inf or nan encountered in data") from None
             raise
@@ -596,7 +602,7 @@ def _of_data(native: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _short(number: Decimal) -> Decimal:
-    """A decimal that can be added up exactly, which Python does with all its digits written out."""
+    """Bound a decimal's exponent, because Python expands all its digits to compute an exact sum."""
     if abs(number.adjusted()) >= NUMBER_DIGITS_MAX:
         raise OverflowError(f"statistics take decimals of at most {NUMBER_DIGITS_MAX} digits")
     charge(abs(number.adjusted()) // 4)
@@ -604,7 +610,7 @@ def _short(number: Decimal) -> Decimal:
 
 
 def _median(native: Callable[[list[Any]], Any]) -> Callable[..., Any]:
-    """A median of statistics. Python's function sorts, so it is given only the items in the middle."""
+    """Wrap a median function of `statistics`. Python's function would sort, so it receives only the middle items."""
 
     @functools.wraps(native)
     def median(data: list[Any]) -> Any:
@@ -620,7 +626,7 @@ _plain_fmean: Final = _of_data(statistics.fmean)
 
 
 def fmean(data: Iterable[Any], weights: Iterable[Any] | None = None) -> float:
-    """statistics.fmean. Weighted means are those of Python 3.11: later versions round them otherwise."""
+    """statistics.fmean. Weighted means follow Python 3.11, because later versions round them differently."""
     if weights is None:
         return _plain_fmean(data)  # type: ignore[no-any-return]
     items, factors = list_of(data), list_of(weights)
@@ -672,7 +678,7 @@ OPERATOR: Final[dict[str, object]] = {
     **{name: OPERATORS[name] for name in ("iadd", "iand", "imul", "ior", "isub", "ixor")},
 }
 PORTABLE_OPERATOR: Final[dict[str, object]] = {name: _testing(getattr(operator, name)) for name in ("not_", "truth")}
-"""What replaces members of `OPERATOR` from `PORTABLE_SINCE` on."""
+"""The overrides of `OPERATOR` for bundle formats from `PORTABLE_SINCE` on."""
 ITERTOOLS: Final[dict[str, object]] = {
     "accumulate": accumulate,
     "chain": Chain,

@@ -1,9 +1,9 @@
-"""The modules `csv` and `io`: tables in text, as spreadsheets save them.
+"""Metered versions of the `csv` and `io` modules.
 
-Python's own functions read and write the rows. Every line is charged by its length before they see it.
+Python's own functions parse and write the rows. Each line is charged by its length before they process it.
 
-Invariant: nothing here depends on what else the process does with `csv`, whose dialects and limit belong to the whole process.
-What its versions treat differently is refused in all of them.
+Invariant: nothing here depends on the process-wide dialects and field size limit of `csv`. Options that behave differently
+between Python versions are rejected in all versions.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.state.iterables import affordable_list
 
 FIELD_CHARACTERS_MAX: Final = 131_072
-"""Of a field that is read, as in Python unless a process says otherwise."""
+"""The maximum length of a parsed field, which is also Python's default."""
 
 _DIALECTS: Final[dict[str, dict[str, Any]]] = {
     "excel": {},
@@ -36,7 +36,7 @@ _WRITING_OPTIONS: Final = ("delimiter", "quotechar", "escapechar", "doublequote"
 
 
 def _options(dialect: Any, given: dict[str, Any]) -> dict[str, Any]:
-    """The options of a dialect and those that are given beside it. Raises csv.Error, TypeError or ValueError."""
+    """Merge a dialect's options with the explicit ones. Raises csv.Error, TypeError or ValueError."""
     if not isinstance(dialect, str):
         raise TypeError('a dialect is "excel", "excel-tab" or "unix"; give its options beside it, such as delimiter=";"')
     if dialect not in _DIALECTS:
@@ -55,24 +55,24 @@ def _options(dialect: Any, given: dict[str, Any]) -> dict[str, Any]:
 
 def _charged(lines: Iterator[str]) -> Iterator[str]:
     for line in lines:
-        if isinstance(line, str):  # Python's function refuses others
+        if isinstance(line, str):  # Python's reader rejects other types
             charge(1 + len(line) // 2)
         yield line
 
 
 class Reader(Iterator[list[str]]):
-    """csv.reader."""
+    """A metered `csv.reader`."""
 
     __slots__ = ("_rows",)
 
     def __init__(self, csvfile: Iterable[str], /, dialect: str = "excel", **options: Any) -> None:
         chosen = _options(dialect, options)
-        chosen.pop("lineterminator", None)  # it has no effect, but some versions of Python check it
+        chosen.pop("lineterminator", None)  # it has no effect, but some Python versions validate it
         self._rows = csv.reader(_charged(iter(csvfile)), **chosen)
 
     @property
     def line_num(self) -> int:
-        """How many lines were read."""
+        """The number of lines read so far."""
         return self._rows.line_num
 
     def __next__(self) -> list[str]:
@@ -86,7 +86,7 @@ class Reader(Iterator[list[str]]):
 
 
 class DictReader(csv.DictReader):  # type: ignore[type-arg]  # Python 3.11 does not take it
-    """csv.DictReader."""
+    """A metered `csv.DictReader`."""
 
     def __init__(
         self,
@@ -107,26 +107,26 @@ class DictReader(csv.DictReader):  # type: ignore[type-arg]  # Python 3.11 does 
 
 
 def _native_writer(**options: Any) -> Any:
-    """A writer of Python whose `writerow` returns the line."""
-    # Which fields are quoted depends on the end of the line, in some versions of Python: it is always the same here.
+    """Return a built-in writer whose `writerow` returns the line."""
+    # In some Python versions, the line terminator affects which fields are quoted, so it is fixed here.
     return csv.writer(SimpleNamespace(write=str), lineterminator=_LINE_END, **options)
 
 
 @lru_cache(maxsize=1)
 def _shared_writer(options: tuple[Any, ...]) -> Any:
-    """The native writer for these values of `_WRITING_OPTIONS`. It is shared because its first row allocates 128 KiB."""
+    """Return the built-in writer for these `_WRITING_OPTIONS`. It is shared because its first row allocates 128 KiB."""
     return _native_writer(**dict(zip(_WRITING_OPTIONS, options, strict=True)))
 
 
 class Writer:
-    """csv.writer."""
+    """A metered `csv.writer`."""
 
     __slots__ = ("_end", "_moot_options", "_write")
 
     def __init__(self, csvfile: Any, /, dialect: str = "excel", **options: Any) -> None:
         chosen = _options(dialect, options)
         self._end: str = chosen.pop("lineterminator", _LINE_END)
-        chosen.pop("skipinitialspace", None)  # only some versions of Python quote spaces because of it
+        chosen.pop("skipinitialspace", None)  # it makes only some Python versions quote spaces
         self._write = guarded_method(csvfile, "write")
         checked = _native_writer(**chosen).dialect
         self._moot_options = tuple([getattr(checked, name) for name in _WRITING_OPTIONS])
@@ -146,7 +146,7 @@ class Writer:
 
 
 class DictWriter:
-    """csv.DictWriter."""
+    """A metered `csv.DictWriter`."""
 
     def __init__(
         self,
@@ -165,7 +165,7 @@ class DictWriter:
         self.writer = Writer(f, dialect, **options)
 
     def writeheader(self) -> Any:
-        """Write the names of the columns."""
+        """Write the header row."""
         return self.writer.writerow(self.fieldnames)
 
     def writerow(self, rowdict: Mapping[Any, Any]) -> Any:
@@ -185,34 +185,34 @@ class DictWriter:
 
 
 class StringIO(io.StringIO):
-    """io.StringIO."""
+    """A metered `io.StringIO`."""
 
     def __init__(self, initial_value: str | None = "", newline: str | None = "\n") -> None:
         charge_items(len(initial_value or ""))
         super().__init__(initial_value, newline)
 
     def write(self, s: str, /) -> int:
-        """Write text at the position."""
+        """Write text at the current position."""
         charge(1 + len(s) // ITEMS_PER_STEP)
         return super().write(s)
 
     def getvalue(self) -> str:
-        """All of the text."""
+        """Return the entire contents."""
         return _copied(super().getvalue())
 
     def read(self, size: int | None = -1, /) -> str:
-        """The text from the position on."""
+        """Read from the current position."""
         return _copied(super().read(size))
 
     def readline(self, size: int | None = -1, /) -> str:  # type: ignore[override]
-        """The line at the position."""
+        """Read one line from the current position."""
         return _copied(super().readline(size))  # type: ignore[arg-type]
 
     def __next__(self) -> str:  # type: ignore[override]
         return _copied(super().__next__())
 
     def seek(self, pos: int, whence: int = 0, /) -> int:
-        """Go to a position. Raises ValueError for one behind the end, up to which Python would fill the text."""
+        """Move to a position. Raises ValueError for a position past the end, up to which Python would pad the text."""
         before = self.tell()
         if whence == 0 and pos > super().seek(0, 2):
             super().seek(before)
@@ -220,7 +220,7 @@ class StringIO(io.StringIO):
         return super().seek(pos, whence)
 
     def truncate(self, pos: int | None = None, /) -> int:
-        """Cut the text. The position stays, and Python fills the text up to there when something is written."""
+        """Truncate the text. The position is unchanged, and Python pads the text up to it on the next write."""
         charge_items(self.tell())
         return super().truncate(pos)
 

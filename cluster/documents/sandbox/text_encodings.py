@@ -1,7 +1,6 @@
-"""The encodings that documents have for text: those of files that people save, and none that is slow or differs between
-versions of Python.
+"""The text encodings available to documents: the common file encodings, excluding any that are slow or version-dependent.
 
-Invariant: results and errors are those of `bytes.decode` and `str.encode` on the usual machine, which is little-endian.
+Invariant: results and errors match those of `bytes.decode` and `str.encode` on a little-endian host.
 """
 
 from __future__ import annotations
@@ -24,21 +23,21 @@ _SPELLINGS: Final = {
     "utf-16-be": "utf_16_be utf_16be",
 }
 ENCODINGS: Final = {spelled: name for name, spellings in _SPELLINGS.items() for spelled in spellings.split()}
-"""Encodings by their names in Python, as `encodings.normalize_encoding` writes them."""
+"""Maps each Python alias, as `encodings.normalize_encoding` writes it, to its canonical encoding name."""
 ERRORS: Final = ("strict", "replace", "ignore")
-"""What may be done with what has no place in an encoding."""
+"""The supported error handlers."""
 
 _NAME_CHARACTERS_MAX: Final = 32
 _NAMES_KEPT_MAX: Final = 64
 _BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _CP1252_LACKS: Final = b"\x81\x8d\x8f\x90\x9d"
 _SLOW_ERROR_STEPS: Final = 16
-"""For each character that a function of Python's has to replace."""
+"""The steps charged for each character that goes through Python's slow error handling."""
 
 
 @lru_cache(_NAMES_KEPT_MAX)
 def encoding_of(name: str) -> str | None:
-    """The encoding that is meant by a name, however it is spelled; None if documents do not have it."""
+    """Return the canonical name for any spelling of an encoding, or None if the encoding is unsupported."""
     if len(name) > _NAME_CHARACTERS_MAX or not name.isascii():
         return None
     return ENCODINGS.get(encodings.normalize_encoding(name.lower()))
@@ -49,7 +48,7 @@ def decode(value: bytes, encoding: str = "utf-8", errors: str = "strict") -> str
     name = _known(encoding, errors)
     charge_items(len(value))
     if name == "utf-16" and not value.startswith(_BYTE_ORDER_MARKS):
-        encoding = "utf-16-le"  # Python takes the order of the machine
+        encoding = "utf-16-le"  # Python would use the host's byte order
     try:
         return value.decode(encoding)
     except UnicodeError:
@@ -79,16 +78,16 @@ def encode(value: str, encoding: str = "utf-8", errors: str = "strict") -> bytes
 def _encoded(value: str, name: str, encoding: str, errors: str) -> bytes:
     found = value.encode(encoding, errors)
     if name == "utf-16" and not found.startswith(codecs.BOM_UTF16_LE):
-        return codecs.BOM_UTF16_LE + value.encode("utf-16-le", errors)  # Python takes the order of the machine
+        return codecs.BOM_UTF16_LE + value.encode("utf-16-le", errors)  # Python used the host's byte order
     return found
 
 
 def _known(encoding: str, errors: str) -> str:
-    """The name of the encoding. Raises LookupError, as Python does for those that it does not have."""
+    """Return the encoding's canonical name. Like Python, raises LookupError for an unsupported encoding or error handler."""
     if METER.semantics >= 4:
         if not isinstance(encoding, str) or not isinstance(errors, str):
             raise TypeError("an encoding and its error handler are named by a str")
-        charge_visited((len(encoding) + len(errors)) // _NAME_CHARACTERS_MAX)  # an error quotes them
+        charge_visited((len(encoding) + len(errors)) // _NAME_CHARACTERS_MAX)  # an error message quotes them
     name = encoding_of(encoding)
     if name is None:
         raise LookupError(f"unknown encoding: {encoding}")

@@ -1,6 +1,6 @@
-"""Python's `textwrap`, with its cost counted. Results are the same in every Python.
+"""A metered version of the `textwrap` module, with identical results on every Python version.
 
-Invariant: a long word, an indent or a tab costs steps by what is copied for it, before it is.
+Invariant: the copying that a long word, an indent or a tab causes is charged before it is done.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from cluster.documents.sandbox.builtin_methods import guarded_method, in_known_l
 
 
 class _Wrapper(textwrap.TextWrapper):
+    """A TextWrapper that breaks long words identically on every Python version."""
+
     def _handle_long_word(self, reversed_chunks: list[str], cur_line: list[str], cur_len: int, width: int) -> None:
-        """Versions of Python differ if the line is full already. As in the oldest, a space at its end then stays."""
+        """Python versions differ when the line is already full. Like the oldest one, keep a trailing space in that case."""
         if self.break_long_words and cur_len >= width >= 1:
             cur_line.append("")
         else:
@@ -31,7 +33,7 @@ def wrap(text: str, width: int = 70, **kwargs: Any) -> list[str]:
     charge(len(text))
     charge_items(len(text) * indent)
     longest = max(map(len, text.encode("utf-8", "replace").split()), default=0)
-    charge_items(len(text) * longest // max(width - indent, 1))  # of a word that is cut, the rest is copied each time
+    charge_items(len(text) * longest // max(width - indent, 1))  # each break of a long word copies the rest of it
     known, restored = in_known_letters(text)
     return [restored(line) for line in wrapper.wrap(known)]
 
@@ -62,7 +64,7 @@ def dedent(text: str) -> str:
     lines = [line if line.strip(" \t") else "" for line in guarded_method(text, "split")("\n")]
     charge(len(lines))
     margins = [line[: len(line) - len(line.lstrip(" \t"))] for line in lines if line] or [""]
-    first, last = min(margins), max(margins)  # what both begin with, all do
+    first, last = min(margins), max(margins)  # their common prefix is common to all
     margin = next((place for place, letter in enumerate(first) if letter != last[place]), len(first))
     return "\n".join([line[margin:] for line in lines])
 

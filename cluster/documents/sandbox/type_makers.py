@@ -1,6 +1,6 @@
-"""Charges for the calls that make a type, such as `Enum("Suit", names)`, and for those through one, such as `list[int](items)`.
+"""Meters calls that create a type, such as `Enum("Suit", names)`, and calls of generic aliases, such as `list[int](items)`.
 
-Authors derive from these classes and name them in annotations, so the sandbox cannot replace them with functions that charge.
+Authors subclass these classes and use them in annotations, so the sandbox cannot replace them with metered functions.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from cluster.documents.sandbox.iteration import list_of
 TYPE_STEPS: Final = 256
 MEMBER_STEPS: Final = 32
 CHARACTER_STEPS: Final = 8
-"""Steps for making a type, for each of its members, and for each character of a text that names members."""
+"""The steps charged per created type, per member, and per character of a string that lists members."""
 
 
 class _TypedDictMeta(type):
-    """The metaclass of `TypedDict`. With that of Python, calling the class would call `dict` itself, which does not charge."""
+    """The metaclass of the sandbox's `TypedDict`. With Python's own, calling the class would call the unmetered `dict`."""
 
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], total: bool = True) -> _TypedDictMeta:
         if bases != (dict,) and not all(isinstance(base, cls) or base is typing.Generic for base in bases):
@@ -57,7 +57,7 @@ _MAKERS: Final = frozenset(
 
 
 def type_maker(function: Any) -> Any:
-    """What a call that names one of `TYPE_MAKERS` calls. A class of the author may have such a name too."""
+    """Return the callee for a call to a name in `TYPE_MAKERS`, metered unless it is an author's class with that name."""
     if METER.loads or id(function) not in _MAKERS:
         return function
 
@@ -77,7 +77,7 @@ def _paid(argument: Any) -> Any:
 
 
 def generic(value: Any) -> Any:
-    """A subscript of a built-in type, which charges like the type when it is called."""
+    """Wrap a subscripted built-in type so that calling it is metered like the type itself."""
     if type(value) is GenericAlias and value.__origin__ in GUARDS_BY_TYPE:
         return ChargingAlias(value.__origin__, value.__args__)  # type: ignore[arg-type]
     return value
@@ -87,4 +87,4 @@ TYPING_COLLECTIONS: Final[dict[str, object]] = {
     name: type(getattr(typing, name))(kind, parameters, name=name)
     for name, kind, parameters in (("DefaultDict", DefaultDict, 2), ("Deque", Deque, 1), ("OrderedDict", OrderedDict, 2))
 }
-"""The aliases of `typing` that can be called, for the classes that charge. Code before format 4 has those of Python."""
+"""The callable aliases of `typing`, redirected to the metered classes. Before bundle format 4, code gets Python's own."""

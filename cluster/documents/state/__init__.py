@@ -1,83 +1,83 @@
-"""The state of one document: declared types, tracked writes, exact undo, and patches between committed states.
+"""The state of one document: declared types, tracked writes, exact rollback, and patches between committed states.
 
     root.py             StateRoot: the fields of a document; dump and load
-    fields.py           FieldOptions: what a declaration says about a field beside its type
-    census.py           records the markers and records that a bundle creates while it loads
-    annotations.py      from an annotation to a type, or why it cannot be declared
-    types.py            StateType: the three forms of a value (the author's, plain, JSON)
-    scalars.py          types of single immutable values
-    frozen.py           immutable classes of the author: frozen dataclasses and Structs
+    fields.py           FieldOptions: the options of a field declaration other than its type
+    census.py           records the markers and Record classes that a bundle creates while it loads
+    annotations.py      resolves an annotation to a state type, or explains why it is unsupported
+    types.py            StateType: converts between the three forms of a value (Python, plain, JSON)
+    scalars.py          immutable scalar types
+    frozen.py           the author's immutable classes: frozen dataclasses and Structs
     tuples.py           tuples and NamedTuples
     record.py           Record: the author's mutable value classes
     lists.py dicts.py sets.py   List, Dict, OrderedSet
-    table.py index.py   Table: records under a key or a row id; its indexes
-    tally.py            Tally: a number that many clients add to
-    text.py splices.py  Text: a string edited by splices, which are transformed over later ones
-    blob.py             Blob: a file, referred to by its hash
-    node.py             what mutable values share: their place in the tree, and how long handles are valid
-    places.py           where they are while a command runs: stored, removed, or in two places for a while
-    iterables.py        charges for the iterables that authors pass to containers
+    table.py index.py   Table: records by key or row id, and its secondary indexes
+    tally.py            Tally: a counter that many clients increment
+    text.py splices.py  Text: a collaboratively edited string, and its operational transformation
+    blob.py             Blob: a content-addressed file
+    node.py             Node: the base class of mutable values, with their parent and the lifetime of their handles
+    places.py           tracks the locations of mutable values while a command stores, removes or aliases them
+    iterables.py        meters the iterables that authors pass to containers
     journal.py          Journal: the writes of the running command; commit and rollback
-    patch.py            the format of patches; applies one
-    differences.py      the patch between two values, which depends on nothing else
-    alignment.py        finds the stretches in which two sequences differ
-    trace.py            computes that patch for a state, at the cost of what was written
-    pieces.py           follows which parts of a sequence survive its splices
-    conversion.py       how a value of an old class becomes one of a new class
-    renewal.py          reads the state of old code as values of new classes, for upgrade hooks
-    operator_patch.py   from an operator's JSON Patch to writes
-    spellings.py        values as other programs write them in JSON
-    errors.py           Refused, StaleEdit, and errors of handlers
+    patch.py            the patch format, and how a patch is applied
+    differences.py      computes the patch between two values, as a pure function
+    alignment.py        finds the ranges in which two sequences differ
+    trace.py            computes the same patch from the journal, in time proportional to the writes
+    pieces.py           tracks which parts of a sequence survive its splices
+    conversion.py       converts values from old types to new types during an upgrade
+    renewal.py          loads the old state as instances of the new classes, for upgrade hooks
+    operator_patch.py   applies an operator's JSON Patch as tracked writes
+    spellings.py        normalizes the alternative JSON encodings that clients send
+    errors.py           Refused, StaleEdit, and the errors that handlers can cause
 
-Invariant: between `begin` and `commit` every change is in the journal before it can be seen, so `rollback` restores `dump()`
-byte for byte. The cost follows what is written, not the size of the document. After a command, state is a tree: no object can
-be reached in two ways. This package knows no handlers, budgets or policies.
+Invariant: between `begin` and `commit`, every change is journaled before it is observable, so `rollback` restores `dump()` byte
+for byte. The cost is proportional to the writes, not to the size of the document. After a command, the state is a tree: no
+object is reachable by two paths. This package is independent of handlers, budgets and policies.
 
 How other packages use it
 -------------------------
-Types. `state_type(annotation, *, owner, key=None, index=()) -> StateType` raises TypeError with a clear text for what cannot
-be declared (`owner` is the class, for resolving string annotations; `key` and `index` are options of a Table). A StateType has
+Types. `state_type(annotation, *, owner, key=None, index=()) -> StateType` raises a descriptive TypeError for an unsupported
+annotation (`owner` is the class used to resolve string annotations; `key` and `index` are Table options). A StateType has
 
-    admit(value) -> value          check and copy: raises TypeError or ValueError; the result may be kept
-    take(value) -> value           the same without a copy, for what a handler stores
-    check(value) -> None           the same without the result
-    to_plain / from_plain          msgpack-safe form of `dump`, insertion order kept
-    to_json / from_json            wire form of views, payloads and answers (from_json raises TypeError or ValueError)
-    json_schema(definitions) -> dict; records are put into `definitions` by name and referred to
-    size(value) -> int             its share of StateRoot.size_bytes
+    admit(value) -> value          validates and copies; raises TypeError or ValueError; the caller may keep the result
+    take(value) -> value           validates without copying, for a value that a handler stores
+    check(value) -> None           only validates
+    to_plain / from_plain          the MessagePack-safe form used by `dump`; preserves insertion order
+    to_json / from_json            the wire form of views, payloads and results (from_json raises TypeError or ValueError)
+    json_schema(definitions) -> dict; records are added to `definitions` by name and referenced
+    size(value) -> int             the value's contribution to StateRoot.size_bytes
 
-Parameters of handlers and results use the same types: `t.from_json(x)` gives what the handler receives (free, unattached
-values), `t.to_json(t.admit(result))` what is answered.
+Handler parameters and results use the same types: `t.from_json(x)` returns the handler's argument (detached from any state),
+and `t.to_json(t.admit(result))` returns the response.
 
-A command.
+Running a command.
 
-    journal = Journal()                            # one for each StateRoot
-    root = StateRoot(specs, journal)               # specs: dict[str, FieldSpec], in declared order
+    journal = Journal()                            # one per StateRoot
+    root = StateRoot(specs, journal)               # specs: dict[str, FieldSpec], in declaration order
     journal.begin(index=7, new_id=context_new_id)  # new_id() -> int below 2**64, derived from the command's seed
     root.set("closed", True); root.get("bids").put(Bid(...))
-    settle(journal)                                # raises StoredTwice if an object is in two places
-    changes = journal.commit()                     # or journal.rollback(); both end the command and its handles
-    changes.writes                                 # canonical bytes for the chain: b"" when nothing was written
-    changes.fields                                 # frozenset of top-level field names written
-    changes.size                                   # approximate bytes, for the ring
+    settle(journal)                                # raises StoredTwice if an object has two locations
+    changes = journal.commit()                     # or journal.rollback(); both end the command and invalidate its handles
+    changes.writes                                 # canonical bytes for the digest chain; b"" if nothing was written
+    changes.fields                                 # frozenset of the top-level fields that were written
+    changes.size                                   # approximate bytes, to bound the ring buffer of changes
 
-`journal.read_only = True` makes every write raise WriteInReadHandler. Writes outside begin/commit raise StaleHandle, as
-does every container method on a handle of an earlier command. `journal.splices_retained_max` bounds what Text retains.
-`journal.reads = set()` collects the names of the fields that are read until it is None again: a view or policy need only
-run again when a command wrote one of them (`changes.fields`). `journal.charge` may be set to a callable(int): it is told the
-size of work that follows the size of a container before the work is done, and may raise.
+`journal.read_only = True` makes every write raise WriteInReadHandler. A write outside begin/commit raises StaleHandle, as does
+every container method on a handle from an earlier command. `journal.splices_retained_max` bounds the splices that a Text
+retains. `journal.reads = set()` collects the names of the fields that are read until it is reset to None: a view or policy must
+be re-evaluated only when a command writes one of them (`changes.fields`). `journal.charge` may be set to a callable(int), which
+is called before any work that is proportional to a container's size, and may raise.
 
-Dump and load. `root.dump() -> bytes`; `root.load(data)` raises ValueError when data is not a dump of this schema.
-With `sources=` it takes that of another version: fields that are gone are dropped, and new ones take their default.
-`root.missing() -> list[str]`, `root.size_bytes() -> int`, `root.to_json(name)`, `root.names()`.
+Dump and load. `root.dump() -> bytes`; `root.load(data)` raises ValueError if `data` is not a dump of this schema. With
+`sources=`, it accepts a dump of another version: removed fields are dropped, and new fields take their default. See also
+`root.missing() -> list[str]`, `root.size_bytes() -> int`, `root.to_json(name)` and `root.names()`.
 
-Field options. What `field.public(...)` and its like return is a `FieldOptions`; Record understands it as a class attribute
-(default, visibility), and `field_spec(name, annotation, value, owner=cls)` makes a FieldSpec from a declaration.
+Field options. `field.public(...)` and its siblings return a `FieldOptions`. Record accepts one as a class attribute (default,
+visibility), and `field_spec(name, annotation, value, owner=cls)` builds a FieldSpec from a declaration.
 
-`RecordType.visibility_of` says who sees a field of a record; views/record_redaction.py hides it.
+`RecordType.visibility_of` returns the visibility of a record's field; views/record_redaction.py enforces it.
 
-Patches. `trace.trace_of(changes, field).patch(...)` takes the list of Changes that led to the present state;
-`encode(ops)`, `apply_patch(view, ops)`, `diff(old, new)`. Wire shapes: see patch.py.
+Patches. `trace.trace_of(changes, field).patch(...)` takes the list of Changes that led to the current state. See also
+`encode(ops)`, `apply_patch(view, ops)` and `diff(old, new)`. patch.py describes the wire format.
 """
 
 from __future__ import annotations

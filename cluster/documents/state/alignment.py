@@ -1,10 +1,10 @@
-"""Finds the stretches in which two texts or two arrays differ.
+"""A diff algorithm that finds the ranges in which two strings or two arrays differ.
 
-The search is greedy. It skips what is equal, and after a difference looks for an anchor, at doubling distances: a few elements
-of the old sequence that the new one has nearby. So its cost follows the size of the differences. The result is not always the
-shortest one.
+The search is greedy. It skips equal elements, and after a mismatch it looks at doubling distances for an anchor: a few elements
+of the old sequence that occur nearby in the new one. The cost is therefore proportional to the size of the differences, but the
+result is not always minimal.
 
-Invariant: the result depends on the contents of the two sequences alone. Runs that are known to be equal only save comparisons.
+Invariant: the result depends only on the contents of the two sequences. Runs that are known to be equal only save comparisons.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from typing import Any, Final, NamedTuple
 from cluster.documents.state.pieces import Run
 
 ANCHOR_MAX: Final = 16
-"""Elements of an anchor. Shorter ones would match by chance in a long sequence of few values."""
+"""The maximum length of an anchor. A shorter one would match by chance in a long sequence with few distinct values."""
 TEXT_ANCHOR_MIN: Final = 4
 TEXT_HUNKS_MAX: Final = 256
-"""After so many differences the rest of a text counts as one, because rewriting a long text costs a handler few steps."""
+"""After this many hunks, the rest of a string becomes one hunk, because a handler can rewrite a long string in few steps."""
 
 
 class Hunk(NamedTuple):
-    """The old elements [old_start, old_stop) have become the new elements [start, stop)."""
+    """One difference between two sequences: the old elements [old_start, old_stop) became the new elements [start, stop)."""
 
     old_start: int
     old_stop: int
@@ -35,9 +35,10 @@ class Hunk(NamedTuple):
 
 @dataclass(slots=True)
 class Alignment:
-    """Two sequences. old, new: return the elements from a start to a stop, as a text or as a list of comparable values.
+    """A pair of sequences to be compared.
 
-    runs: stretches that are known to be equal, in order.
+    old, new: return the slice from a start to a stop, as a string or as a list of comparable values.
+    runs: the ranges that are known to be equal, in order.
     """
 
     old: Callable[[int, int], Any]
@@ -48,7 +49,7 @@ class Alignment:
     is_text: bool = False
 
     def hunks(self) -> list[Hunk]:
-        """The differences, in order."""
+        """Return the differences, in order."""
         hunks: list[Hunk] = []
         old_at = at = self._equal(0, 0, min(self.old_length, self.length))
         _, old_end, _, end = self._trimmed(Hunk(old_at, self.old_length, at, self.length))
@@ -61,7 +62,7 @@ class Alignment:
         return hunks
 
     def _up_to_anchor(self, rest: Hunk) -> Hunk:
-        """The first difference of a stretch that begins with one."""
+        """Return the first hunk of a range that starts with a mismatch."""
         old_at, old_end, at, end = rest
         size = min(max(min(old_end - old_at, end - at) // 4, TEXT_ANCHOR_MIN if self.is_text else 1), ANCHOR_MAX)
         distance = 1
@@ -75,13 +76,13 @@ class Alignment:
         return rest
 
     def _trimmed(self, hunk: Hunk) -> Hunk:
-        """A stretch without the equal elements at its end."""
+        """Return the range without its common suffix."""
         old_at, old_end, at, end = hunk
         equal = self._equal(old_end, end, min(old_end - old_at, end - at), backward=True)
         return Hunk(old_at, old_end - equal, at, end - equal)
 
     def _equal(self, old_at: int, at: int, most: int, *, backward: bool = False) -> int:
-        """How many elements are equal from these positions on. It compares blocks: a loop over each would hold the node."""
+        """Count the equal elements from these positions. Compares blocks, because a per-element loop would stall the node."""
         count, size = 0, 1
         while count < most:
             offset = -count - 1 if backward else count
@@ -97,7 +98,7 @@ class Alignment:
         return min(count, most)
 
     def _known(self, old_at: int, at: int, *, backward: bool) -> int:
-        """How many elements are known to be equal, beginning with these two."""
+        """Count the elements that are known to be equal, starting with these two."""
         origin, start, length = self.runs[max(bisect_right(self.runs, (old_at, math.inf)) - 1, 0)]
         offset = old_at - origin
         if not 0 <= offset < length or start + offset != at:
@@ -106,7 +107,7 @@ class Alignment:
 
 
 def _find(within: Any, anchor: Any) -> int:
-    """The first position of an anchor, or -1."""
+    """Return the first position of the anchor, or -1."""
     if isinstance(within, str):
         return within.find(anchor)
     return next((at for at, first in enumerate(within) if first == anchor[0] and within[at : at + len(anchor)] == anchor), -1)

@@ -1,6 +1,6 @@
-"""`state_type`: from an annotation to a type, or a clear text why it cannot be declared.
+"""`state_type`: resolves an annotation to a state type, or explains why the annotation is unsupported.
 
-The same types are used for fields of documents, fields of records, and parameters and results of handlers.
+Document fields, record fields, and handler parameters and results all use the same types.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ _SIMPLE: dict[Any, StateType] = {
 }
 
 _NEW: Final = frozenset((date,))
-"""Types that code of format 1 cannot declare."""
+"""The types that bundle format 1 does not support."""
 
 _INSTEAD: dict[Any, str] = {
     tuple: "say of what: tuple[int, str] or tuple[T, ...]",
@@ -94,17 +94,18 @@ _INSTEAD_OF_NAMED: Final[dict[str, str]] = {
     "defaultdict": "use dict[K, V], and setdefault(key, ...) where a key may be new",
     "OrderedDict": "use dict[K, V], which keeps its order",
 }
-"""Types of which documents have classes of their own."""
+"""Hints for types that the sandbox replaces with its own classes, and that are therefore matched by name."""
 
 
 def state_type(
     annotation: Any, *, owner: type, key: str | None = None, index: tuple[str, ...] = (), sent: bool = False
 ) -> StateType:
-    """The type of an annotation.
+    """Return the state type of an annotation. For an unsupported one, raise a TypeError that suggests an alternative.
 
-    owner: the class in whose module string annotations are resolved. key: the field that names the rows of a Table.
-    index: the fields of its rows that have an index. sent: whether the values are only sent, and never stored. Raises
-    TypeError, saying what to use instead, for what cannot be stored.
+    owner: the class in whose module string annotations are resolved.
+    key: the key field of a Table.
+    index: the indexed fields of a Table.
+    sent: whether the values are only sent, and never stored.
     """
     resolved = _resolve(annotation, owner)
     origin = typing.get_origin(resolved)
@@ -120,7 +121,7 @@ def state_type(
 
 
 def told_of(error: Exception) -> tuple[str, str]:
-    """The reason why `state_type` raised this error, and what to write instead."""
+    """Split an error from `state_type` into its cause and a suggested fix."""
     reason, known, instead = str(error).partition(" cannot be stored: ")
     if known:
         return f"{reason} cannot be stored", instead
@@ -129,15 +130,13 @@ def told_of(error: Exception) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class PlainJson:
-    """A value that is JSON already, of any form."""
+    """A wrapper for an arbitrary value that is already in JSON form."""
 
     value: Any
 
 
 def json_form(value: object) -> object:
-    """The JSON form of a value whose own class says how it is stored: a Record or a plain value. Raises TypeError or
-    ValueError.
-    """
+    """Return the JSON form of a Record or scalar, using its own class as the type. Raises TypeError or ValueError."""
     if value is None:
         return None
     if isinstance(value, PlainJson):
@@ -213,9 +212,9 @@ def _union(args: tuple[Any, ...], owner: type, sent: bool) -> StateType:
 
 
 def _one(make: Callable[..., StateType], *of: Any, told_by: tuple[Any, ...] = ()) -> StateType:
-    """The type that is made of these parts. There is one of each, so a container fits every field that declares it so.
+    """Return the interned type with these components, so that a container fits every field that has the same declaration.
 
-    told_by: what tells it from others, if not the identity of its parts.
+    told_by: the cache key to use instead of the identity of the components.
     """
     key = (make, METER.semantics, *(told_by or map(id, of)))
     found = _MADE.get(key)
@@ -225,11 +224,11 @@ def _one(make: Callable[..., StateType], *of: Any, told_by: tuple[Any, ...] = ()
 
 
 _MADE: Final[weakref.WeakValueDictionary[tuple[Any, ...], StateType]] = weakref.WeakValueDictionary()
-"""Types by what they are made of. Each holds its parts, so their ids stay theirs."""
+"""The interned types, keyed by their components. Each type references its components, so their ids are not reused."""
 
 
 def _resolve(annotation: Any, owner: type) -> Any:
-    """Evaluate a string annotation in its module, where the author's class was written. Other names of a type give the type."""
+    """Evaluate a string annotation in the module of the author's class, and resolve type aliases."""
     if isinstance(annotation, typing.ForwardRef):
         annotation = annotation.__forward_arg__
     if not isinstance(annotation, str):
@@ -245,14 +244,14 @@ def _resolve(annotation: Any, owner: type) -> Any:
 
 
 def unresolved(error: Exception) -> tuple[str, str]:
-    """Why an annotation cannot be evaluated, and what to do about it."""
+    """Return the reason why an annotation cannot be evaluated, and a suggested fix."""
     if isinstance(error, NameError) and error.name:
         return f"nothing defines {error.name} when the code runs", "define it, or import it outside of `if TYPE_CHECKING:`"
     return str(error), "use names of the module"
 
 
 def _named_otherwise(annotation: Any) -> Any:
-    """The type behind `Price = Decimal` (see sandbox/author_types.py) or `Price = NewType("Price", int)`."""
+    """Resolve an alias such as `Price = Decimal` (see sandbox/author_types.py) or `Price = NewType("Price", int)`."""
     while isinstance(annotation, typing.NewType) and METER.semantics >= 2:
         annotation = annotation.__supertype__
     if isinstance(annotation, type):
@@ -261,7 +260,7 @@ def _named_otherwise(annotation: Any) -> Any:
 
 
 def _without_guards(annotation: Any) -> Any:
-    """`Points = Optional[int]` at the top of a module has the function that takes the place of `int` there."""
+    """Unwrap sandbox guards: a module-level `Points = Optional[int]` holds the guard function that replaces `int`."""
     if isinstance(annotation, types.FunctionType):
         return getattr(annotation, "_moot_kind", annotation)
     if isinstance(annotation, list):  # the parameters of a Callable

@@ -1,17 +1,20 @@
-"""`Blob`: a file in the state. A value refers to it by hash, size and media type. The bytes are stored once per document,
-by hash. Those of a larger file are beside the documents (`cluster.shard.files`), and the state has its size in their place.
+"""`Blob`: a file in a document's state, referenced by hash, size and media type.
+
+The bytes are stored once per document, by hash. A large file is stored outside the document (`cluster.shard.files`), and the
+state holds only its size.
 
     picture: Blob | None = field.public(None)         # views show {"hash", "size", "media_type"}, never the bytes
     self.picture = Blob(data, "image/png")            # or a parameter: {"data": base64, "media_type"} in JSON
 
-A client uploads a larger file first, and then sends the name that it got: {"hash", "size", "media_type", "upload"}. Only the
-leader of the document knows whether that name is good, so only payloads that it checks may have one (`naming_uploads`).
+A client uploads a large file first, and then sends the reference that the upload returned: {"hash", "size", "media_type",
+"upload"}. Only the document's leader can verify that reference, so it is accepted only in payloads that the leader checks
+(`naming_uploads`).
 
-Views show the plain form too. Only BlobType makes it, and it has a class of its own, `Reference`. So code that looks for
-blobs in a view cannot mistake an object of an author or a client for one.
+Views also show the plain form. Only BlobType creates that form, and it has its own class, `Reference`, so code that searches a
+view for blobs cannot mistake an author's or a client's object for one.
 
-Invariant: a Blob that exists has the SHA-256 and the number of its bytes, so its maker had the bytes, or has uploaded them. It
-is immutable. It does not know which documents refer to it: execution/blobs.py decides which bytes are kept.
+Invariant: every Blob has the SHA-256 and the length of its bytes, so its creator either had the bytes or uploaded them. A Blob
+is immutable and does not track which documents reference it: execution/blobs.py decides which bytes to keep.
 """
 
 from __future__ import annotations
@@ -30,17 +33,15 @@ from cluster.documents.state.types import Schema, StateType, expected
 from cluster.errors import TooLarge
 
 BLOB_BYTES_MAX: Final = 256 * 1024
-"""Bytes of the largest blob. A message carries all of them through the log of every replica, so it must not hold up the
-messages behind it.
-"""
+"""The maximum size of an inline blob. Its bytes pass through every replica's log, and must not delay later messages."""
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Bytes of the largest file that a space can permit. Usually it permits much less."""
+"""The largest file size that a space can allow. Most spaces allow much less."""
 UPLOAD_DIGITS: Final = 32
 MEDIA_TYPE_CHARACTERS_MAX: Final = 127
 DEFAULT_MEDIA_TYPE: Final = "application/octet-stream"
 HASH_DIGITS: Final = 64
 PICTURES: Final = frozenset({"image/png", "image/jpeg", "image/gif", "image/webp", "image/avif"})
-"""Media types that a browser shows and cannot execute. Every other type is offered for saving."""
+"""The media types that a browser displays and cannot execute. Every other type is served as a download."""
 PLAYED: Final = frozenset(
     (
         *[f"audio/{kind}" for kind in ("aac", "flac", "mp4", "mpeg", "ogg", "wav", "webm")],
@@ -49,7 +50,7 @@ PLAYED: Final = frozenset(
         "video/webm",
     )
 )
-"""Media types of sound and films, which a browser plays only under their own name."""
+"""The audio and video media types, which a browser plays only if they are served with their real type."""
 BLOB_FORMAT: Final = "blob"
 """The `format` of a blob in JSON Schema."""
 
@@ -63,7 +64,7 @@ _STORED_SIZE: Final = HASH_DIGITS + 10
 
 
 def check_media_type(text: object) -> str:
-    """Raise TypeError or ValueError unless it is a media type in lower case, such as image/png."""
+    """Raise TypeError or ValueError unless `text` is a lower-case media type, such as image/png."""
     if type(text) is not str:
         raise expected("a media type as text", text)
     if len(text) > MEDIA_TYPE_CHARACTERS_MAX or not _MEDIA_TYPE.match(text):
@@ -72,15 +73,15 @@ def check_media_type(text: object) -> str:
 
 
 def is_blob_hash(text: str) -> bool:
-    """Whether it is spelled as the hash of a blob is."""
+    """Return whether `text` has the syntax of a blob hash."""
     return _HASH.match(text) is not None
 
 
 class BlobReference:
     """The part of a blob that viewers see. Immutable; compared by value.
 
-    hash: SHA-256 of the bytes, in hexadecimal.
-    size: in bytes.
+    hash: the SHA-256 of the bytes, in hexadecimal.
+    size: the number of bytes.
     """
 
     __slots__ = ("hash", "media_type", "size")
@@ -123,8 +124,8 @@ class Blob(BlobReference):
     """A file: `Blob(data, "image/png")`, at most 256 KiB. Without a type it is `application/octet-stream`. Besides `data` it
     has `hash` (SHA-256, hexadecimal), `size` in bytes, and `media_type`.
 
-    In a document it may stand wherever a value may; the client sends one as a parameter. Raises TypeError, or ValueError for
-    more bytes than a blob may have or a media type that is none.
+    A document can use a blob wherever it can use any other value, and a client sends one as a parameter. Raises TypeError, or
+    ValueError if the data is too large or the media type is invalid.
     """
 
     __slots__ = ("_data", "_upload")
@@ -157,12 +158,12 @@ _set_upload = vars(Blob)["_upload"].__set__
 
 
 def uploaded_blob(hash: str, size: int, media_type: str, upload: str) -> Blob:
-    """A file that a client has uploaded, to be sent. Raises ValueError for a media type that is none."""
+    """Return a blob that references an uploaded file, for use in a message. Raises ValueError for an invalid media type."""
     return _file(hash, size, check_media_type(media_type), upload)
 
 
 def downloaded(data: bytes, media_type: str) -> Blob:
-    """A file as a client has read it, however large it is."""
+    """Return a blob for a file that a client has downloaded, regardless of its size."""
     if len(data) <= BLOB_BYTES_MAX:
         return Blob(data, media_type)
     made = _file(hashlib.sha256(data).hexdigest(), len(data), media_type)
@@ -171,12 +172,12 @@ def downloaded(data: bytes, media_type: str) -> Blob:
 
 
 def is_file(blob: BlobReference) -> bool:
-    """Whether the bytes are beside the document, and not in its state."""
+    """Return whether the bytes are stored outside the document rather than in its state."""
     return blob.size > BLOB_BYTES_MAX
 
 
 def _file(hash: str, size: int, media_type: str, upload: str = "") -> Blob:
-    """A file whose bytes are beside the document. upload: what proves that the client has them."""
+    """Return a blob whose bytes are stored outside the document. `upload` is the token that proves the client has them."""
     made = object.__new__(Blob)
     _put(made, hash, size, media_type)
     _set_data(made, None)
@@ -185,14 +186,14 @@ def _file(hash: str, size: int, media_type: str, upload: str = "") -> Blob:
 
 
 def provide(blob: Blob, data: bytes) -> None:
-    """Give a blob the bytes that the document has under its hash. Raises ValueError when their number is wrong."""
+    """Attach the bytes that the document stores under the blob's hash. Raises ValueError if their length is wrong."""
     if len(data) != blob.size:
         raise ValueError(f"blob {blob.hash} has {len(data)} bytes, not {blob.size}")
     _set_data(blob, data)
 
 
 def own_data(blob: Blob) -> bytes:
-    """The bytes of a blob in the state that was not read from a dump. Raises ValueError for one that has no bytes yet."""
+    """Return the bytes of a blob that was not loaded from a dump. Raises ValueError if it has no bytes yet."""
     data: bytes | None = getattr(blob, "_data", None)
     if data is None:
         raise ValueError(f"the bytes of blob {blob.hash} are missing")
@@ -202,7 +203,7 @@ def own_data(blob: Blob) -> bytes:
 class Reference(dict[str, Any]):
     """The plain and JSON form of a Blob: {"hash", "size", "media_type"}.
 
-    blob: the value, in the writes of the running command.
+    blob: the Blob itself, set only in the writes of the running command.
     """
 
     __slots__ = ("blob",)
@@ -217,7 +218,7 @@ def _reference(blob: Blob, kept: Blob | None) -> Reference:
 
 
 class BlobType(StateType):
-    """Blobs have two forms in JSON. Views show a Reference; clients send {"data": base64, "media_type": text}."""
+    """The state type of `Blob`. It has two JSON forms: views show a Reference, and clients send {"data", "media_type"}."""
 
     __slots__ = ()
 
@@ -230,7 +231,7 @@ class BlobType(StateType):
         return _reference(value, value)
 
     def from_plain(self, plain: Any) -> Blob:
-        """A blob without its bytes: `provide` them before anybody looks."""
+        """Return a blob without its bytes. The caller must `provide` them before they are read."""
         if type(plain) is not dict or plain.keys() != {"hash", "size", "media_type"}:
             raise expected("a blob", plain)
         hash, size = plain["hash"], plain["size"]
@@ -252,7 +253,7 @@ class BlobType(StateType):
         return _reference(value, None)
 
     def from_json(self, value: Any, depth: int = 0) -> Blob:
-        """Raises TooLarge for more bytes than a blob may have."""
+        """Decode a blob that a client sent. Raises TooLarge if it exceeds BLOB_BYTES_MAX."""
         if type(value) is not dict:
             raise expected('an object {"data": base64, "media_type": text}', value)
         if METER.uploads and "upload" in value:
@@ -305,7 +306,7 @@ _AS_SENT: Final = re.compile(
 
 @contextmanager
 def naming_uploads() -> Iterator[None]:
-    """While values are read that may name uploaded files, because the leader looks for those in the payload."""
+    """Accept references to uploaded files within the block. Use it only for payloads in which the leader verifies them."""
     before, METER.uploads = METER.uploads, True
     try:
         yield
@@ -314,14 +315,14 @@ def naming_uploads() -> Iterator[None]:
 
 
 def uploads_in(payload: bytes) -> list[tuple[str, int, str]]:
-    """The uploaded files in a canonical payload: hash, size and upload of each."""
+    """Return the hash, size and upload token of each uploaded file in a canonical payload."""
     if _UPLOAD_MARK not in payload:
         return []
     return [(hash.decode(), int(size), upload.decode()) for hash, size, _, upload in _AS_SENT.findall(payload)]
 
 
 def as_sent(blob: Blob) -> dict[str, Any]:
-    """The JSON form in which a blob is a parameter. Raises ValueError for a file that comes from no upload."""
+    """Return the JSON form of a blob as a parameter. Raises ValueError for a large file without an upload token."""
     if is_file(blob):
         if not blob._upload:
             raise ValueError(f"file {blob.hash} stays with its document")
@@ -330,21 +331,21 @@ def as_sent(blob: Blob) -> dict[str, Any]:
 
 
 def too_large() -> TooLarge:
-    """The refusal of what has more bytes than a blob may have."""
+    """Return the error for a blob that exceeds BLOB_BYTES_MAX."""
     return TooLarge(f"a blob has at most {BLOB_BYTES_MAX} bytes", limit="blob_bytes_max")
 
 
 Content = bytes | int
-"""What the state has of a blob: its bytes, or the size of a file whose bytes are beside the document."""
+"""The stored content of a blob: its bytes, or only the size if the bytes are stored outside the document."""
 
 
 def content_of(blob: Blob) -> Content:
-    """What the state keeps of a blob that a command brought."""
+    """Return the content to store for a blob that a command introduced."""
     return blob.size if is_file(blob) else own_data(blob)
 
 
 class BlobStore(Node):
-    """The bytes of a document's blobs by hash. The journal's log does not contain them: the references in it are enough."""
+    """The bytes of a document's blobs, by hash. The journal does not log them, because the logged references suffice."""
 
     __slots__ = ("items",)
 
@@ -356,7 +357,7 @@ class BlobStore(Node):
 
 
 class BlobStoreType(StateType):
-    """The type of the hidden field. In JSON the sizes by hash, for operators."""
+    """The state type of the hidden field that holds the BlobStore. Its JSON form, for operators, maps hashes to sizes."""
 
     __slots__ = ()
 
@@ -364,7 +365,7 @@ class BlobStoreType(StateType):
     exact = False
 
     def empty(self) -> BlobStore:
-        """A store without bytes."""
+        """Return an empty store."""
         return BlobStore({})
 
     def to_plain(self, value: Any) -> dict[str, Content]:
@@ -389,5 +390,5 @@ class BlobStoreType(StateType):
 
 
 def stored_size(contents: Iterable[Content]) -> int:
-    """The share of stored blobs in the size of the state."""
+    """Return the contribution of stored blobs to the size of the state."""
     return sum((0 if isinstance(content, int) else len(content)) + _STORED_SIZE for content in contents)

@@ -1,4 +1,4 @@
-"""Records what the code of a bundle creates while it loads, so that deploy/privacy_check.py can account for all of it."""
+"""Records what a bundle creates while it loads, so that deploy/privacy_check.py can account for all of it."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from cluster.documents.state.fields import FieldOptions
 
 
 class Marker(NamedTuple):
-    """A result of `field.public`, `field.private` or `field.visible`.
+    """A visibility marker: one result of `field.public`, `field.private` or `field.visible`.
 
-    module, file, line: of the statement that created it. The file of an annotation that is a string is "<string>".
+    module, file, line: the location of the statement that created it. For a string annotation, the file is "<string>".
     """
 
     options: FieldOptions
@@ -26,8 +26,11 @@ class Marker(NamedTuple):
 
 @dataclass(slots=True)
 class Census:
-    """markers: the visibility markers. records: the Record classes. metadata: what `Annotated` adds to the
-    types that were read, each with the class that has the annotation.
+    """An inventory of the privacy-relevant objects that a bundle created while it loaded.
+
+    markers: the visibility markers.
+    records: the Record classes.
+    metadata: the `Annotated` metadata of the resolved types, each with the class that declares the annotation.
     """
 
     markers: list[Marker] = field(default_factory=list)
@@ -40,7 +43,7 @@ _CURRENT: Final[ContextVar[Census | None]] = ContextVar("census", default=None)
 
 @contextmanager
 def taking_census() -> Iterator[Census]:
-    """Record what is created inside of the block."""
+    """Collect a census of the objects that are created within the block."""
     census = Census()
     token = _CURRENT.set(census)
     try:
@@ -50,7 +53,7 @@ def taking_census() -> Iterator[Census]:
 
 
 def note_marker(options: FieldOptions) -> None:
-    """Record a marker with the statement of a class or module that creates it, perhaps through functions."""
+    """Record a marker, with the class-level or module-level statement that creates it directly or through function calls."""
     if (census := _CURRENT.get()) is None:
         return
     frame = inspect.currentframe()
@@ -67,6 +70,6 @@ def note_record(record: type) -> None:
 
 
 def note_metadata(metadata: Iterable[object], owner: type) -> None:
-    """Record what a type ignores of an `Annotated`."""
+    """Record the metadata of an `Annotated`, which state types ignore."""
     if (census := _CURRENT.get()) is not None:
         census.metadata += [(each, owner) for each in metadata]

@@ -1,20 +1,20 @@
-"""How a value of an old class becomes one of a new class, when a document gets new code.
+"""Converts values from old types to new types when a document's code is upgraded.
 
-What loses nothing needs no code of the author:
+These lossless conversions need no code from the author:
 
     T                               T | None
     int                             Decimal, Tally
     str, Enum, Literal, Principal, UUID, date, Text      str
     str                             Text
     list, OrderedSet, tuple[T, ...] list, tuple[T, ...]
-    Enum, Literal                   one that has all its members, and gives none of their values to another one
-    a record or a frozen class      one whose new fields have defaults; `was` names renamed ones
-    a NamedTuple                    one that begins with the same names, and whose others have defaults
+    Enum, Literal                   one that keeps all members, and assigns none of their values to a different member
+    a record or a frozen class      one whose new fields have defaults; `was` marks renamed fields
+    a NamedTuple                    one that starts with the same names, and whose other fields have defaults
 
-The same holds inside of containers, records and optional values. For a record, the author may write a hook: it takes the old
-one and returns the new one.
+The same rules apply inside containers, records and optional values. For a record, the author may write a hook that takes the
+old record and returns the new one.
 
-Invariant: `find` promises for all values of a type, and looks at none.
+Invariant: `find` inspects only types, never values, and its result holds for every value of the type.
 """
 
 from __future__ import annotations
@@ -47,18 +47,18 @@ from cluster.documents.state.tuples import FixedTupleType, TupleType
 from cluster.documents.state.types import MembersType, OptionalType, StateType
 
 Convert = Callable[[Any], Any]
-"""From an old value to a free new one."""
+"""A function from an old value to a new, detached one."""
 RowHook = Callable[[Any], Record]
-"""From an old record to a new one."""
+"""A function from an old record to a new one."""
 
 PARTS: Final = ("item", "key", "value", "row", "inner")
-"""Attributes in which a type keeps the types that it is made of."""
+"""The attributes in which a state type keeps its component types."""
 
 
 class Unconvertible(Exception):
-    """A type cannot follow another without the author's help. The text says why.
+    """Raised when an old type cannot be converted to a new one without a hook. The message explains why.
 
-    instead: what to write so that no help is needed, if that is easy.
+    instead: a change that would make the hook unnecessary, if there is an easy one.
     """
 
     def __init__(self, why: str, instead: str = "") -> None:
@@ -67,8 +67,11 @@ class Unconvertible(Exception):
 
 
 class Conversion:
-    """convert: from an old value to a new one. readable: the new type reads what the old one stored, apart from its parts.
-    parts: how these are converted.
+    """A conversion from the values of an old type to those of a new type.
+
+    convert: the conversion function.
+    readable: whether the new type can read the old type's stored form, not counting its components.
+    parts: the conversions of the components.
     """
 
     __slots__ = ("convert", "parts", "readable")
@@ -79,7 +82,7 @@ class Conversion:
         self.parts = tuple(parts)
 
     def is_needed(self) -> bool:
-        """Whether there is anything that the new type does not read."""
+        """Return whether any part of the stored form is unreadable by the new type."""
         found, pending = {id(self)}, [self]
         while pending:
             one = pending.pop()
@@ -91,7 +94,7 @@ class Conversion:
         return False
 
     def __call__(self, value: Any) -> Any:
-        """The new value."""
+        """Return the converted value."""
         return self.convert(value)
 
 
@@ -111,27 +114,28 @@ _CHANGED: Final[dict[tuple[type, type], Conversion]] = {
 
 
 def alike(kind: StateType, fields: Mapping[str, StateType], others: Container[str]) -> tuple[str, ...]:
-    """Those of `fields` that are of this type and that `others` do not have: a renamed field is among them."""
+    """Return the candidates for a renamed field: the `fields` that have this type and are not in `others`."""
     return tuple(
         name for name, each in fields.items() if name not in others and type(each) is type(kind) and each.name == kind.name
     )
 
 
 def renamed(names: Iterable[str]) -> str:
-    """What to write on a new field that may have had one of these names; empty if there are none."""
+    """Return the `was=` options to suggest for a new field with these candidate old names, or "" if there are none."""
     return " or ".join([f'was="{name}"' for name in names])
 
 
 def for_new_field(names: Iterable[str]) -> str:
-    """What to do about a new field without a default, which may have had one of these names."""
+    """Return the suggested fix for a new field that has no default, given its candidate old names."""
     was = renamed(names)
     return f"write {was} if that was its name, or give it a default" if was else "give it a default"
 
 
 class Conversions:
-    """Finds how values are converted. hooks: the author's, by the record that they return.
+    """A memoizing planner that finds the conversion between two state types.
 
-    dropped: fields of records that end, such as `Bid.cents`, and new ones of the same type.
+    hooks: the author's hooks, keyed by the record class that they return.
+    dropped: maps each removed record field, such as `Bid.cents`, to the new fields of the same type.
     """
 
     def __init__(self, hooks: Mapping[type[Record], RowHook]) -> None:
@@ -140,7 +144,7 @@ class Conversions:
         self._found: dict[tuple[int, int], Conversion] = {}
 
     def find(self, old: StateType, new: StateType) -> Conversion:
-        """How values of `old` become values of `new`. Raises Unconvertible."""
+        """Return the conversion from `old` to `new`. Raises Unconvertible."""
         found = self._found.get((id(old), id(new)))
         if found is None:
             known = len(self._found)
@@ -148,7 +152,7 @@ class Conversions:
             try:
                 made = self._make(old, new)
             except Unconvertible:
-                while len(self._found) > known:  # what was found since may be made of this one
+                while len(self._found) > known:  # the conversions found since may depend on this one
                     self._found.popitem()
                 raise
             found.convert, found.readable, found.parts = made.convert, made.readable, made.parts
@@ -180,7 +184,7 @@ class Conversions:
         return _plain(old, new)
 
     def _fixed_tuple(self, old: FixedTupleType, new: FixedTupleType) -> Conversion:
-        """Values of a NamedTuple are stored without their names, so each name keeps its place."""
+        """Convert a fixed tuple. A NamedTuple is stored without its field names, so each name must keep its position."""
         count = len(old.items)
         moved = old.of is not tuple and new.of is not tuple and old.names != new.names[:count]
         if moved or not 0 <= len(new.items) - count <= len(new.defaults):
@@ -257,18 +261,20 @@ class Conversions:
 
 
 def source_of(old: MembersType, new: MembersType, name: str) -> str:
-    """The old name of a field of a record."""
+    """Return the old name of a record's field."""
     was = new.options[name].was if isinstance(new, RecordType) else None
     said = old.options[name].was if isinstance(old, RecordType) and name in old.fields else None
     return name_before(name, was, old.fields, said, newer=METER.semantics >= 2)
 
 
 def name_before(name: str, was: str | None, fields: Container[str], said: str | None, *, newer: bool) -> str:
-    """The name that a field had in the version before. was: what it says now. fields: those of that version. said: what the one
-    of the same name said then.
+    """Return the name that a field had in the previous version.
 
-    `was` may stay in the class: a field that said the same before was renamed earlier. newer: in code of format 1 an old field
-    of the same name is always the one.
+    was: the field's current `was` option.
+    fields: the fields of the previous version.
+    said: the `was` option of the same-named field in the previous version. The option may stay in the class, so an unchanged
+    one refers to an earlier rename.
+    newer: false for bundle format 1, in which an old field with the same name always takes precedence.
     """
     if was is None or (name in fields and not (newer and was in fields and said != was)):
         return name
@@ -276,7 +282,7 @@ def name_before(name: str, was: str | None, fields: Container[str], said: str | 
 
 
 def made_of(kind: MembersType, values: dict[str, Any]) -> Any:
-    """A free value of a class with members, from admitted values of all its fields."""
+    """Build a detached record or frozen value from validated values for all of its fields."""
     if isinstance(kind, FrozenType):
         return kind.make(values)
     assert isinstance(kind, RecordType), "a class with members is a Record or frozen"
@@ -288,7 +294,7 @@ def made_of(kind: MembersType, values: dict[str, Any]) -> Any:
 
 
 def _plain(old: StateType, new: StateType) -> Conversion:
-    """The conversion of a type that is not made of others."""
+    """Return the conversion of a type that has no components."""
     if old is new:
         return READABLE
     before, after = members(old), members(new)
@@ -314,21 +320,22 @@ def _plain(old: StateType, new: StateType) -> Conversion:
 
 
 def shown(kind: StateType) -> str:
-    """The name of a type, with the members of a NamedTuple."""
+    """Return the name of a type for messages, including the field names of a NamedTuple."""
     named = isinstance(kind, FixedTupleType) and kind.of is not tuple
     return f"{kind.name}({', '.join(kind.names)})" if named else kind.name  # type: ignore[attr-defined]
 
 
 def members(kind: StateType) -> dict[tuple[type, Any], Any] | None:
-    """The values of an Enum or a Literal, by what is stored of them. None for other types."""
+    """Return the members of an Enum or a Literal, keyed by their stored form, or None for other types."""
     if isinstance(kind, LiteralType):
         return kind.options
     return {(type(value), value): member for value, member in kind.members.items()} if isinstance(kind, EnumType) else None
 
 
 def renumbered(old: StateType, new: StateType, text: str = "{!r} was {} and is {}") -> str:
-    """Which stored value would turn from one member of an Enum into another; empty if none would. A member whose old name is
-    gone was renamed: it is the same one. text: how to say it.
+    """Describe a stored value that would denote a different Enum member after the upgrade, or return "" if there is none.
+
+    A member whose old name no longer exists counts as renamed, and so as the same member. `text` is the message template.
     """
     if isinstance(old, EnumType) and isinstance(new, EnumType):
         names = new.of.__members__
@@ -340,8 +347,8 @@ def renumbered(old: StateType, new: StateType, text: str = "{!r} was {} and is {
 
 
 def _key(of: StateType, value: Any) -> tuple[type, Any]:
-    """What is stored of a member of an Enum or a Literal."""
+    """Return the stored form of a member of an Enum or a Literal."""
     if isinstance(of, EnumType):
-        value = of.to_plain(of.of.__members__.get(value.name, value))  # it may be of the new class: see renewal.py
+        value = of.to_plain(of.of.__members__.get(value.name, value))  # it may belong to the new class: see renewal.py
     kind = bool if isinstance(value, bool) else str if isinstance(value, str) else int
     return kind, value if kind is bool else kind.__str__(value) if kind is str else int.__int__(value)

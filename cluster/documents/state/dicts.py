@@ -1,10 +1,10 @@
-"""`Dict`: a `dict[K, V]` in state. And `Keyed`, the insertion order and its undo that Dict, OrderedSet and Table share.
+"""`Dict`, the state's `dict[K, V]`, and `Keyed`, the undoable insertion order that Dict, OrderedSet and Table share.
 
-Dict implements MutableMapping and does not derive from dict: C code writes into dicts without calling our methods, which
-would bypass the undo. Copies are plain dicts.
+Dict implements MutableMapping instead of subclassing dict, because C code writes to dicts without calling overridden methods
+and would bypass the undo log. Copies are plain dicts.
 
-Invariant: keys and values are checked before anything is written. Iteration is in insertion order, and a rollback restores
-that order too.
+Invariant: keys and values are validated before anything is written. Iteration follows insertion order, which a rollback also
+restores.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 PUT_STEPS: Final = 2
-"""Steps for each entry of `update`: less than an assignment in a loop of the author."""
+"""The steps charged per entry of `update`: fewer than for an assignment in the author's own loop."""
 
 
 class _Twin:
-    """Equals what a value equals, and remembers it. So a dictionary tells which of its keys that is."""
+    """A lookup probe that compares like a given value and records what it matched, to retrieve a dict's stored key."""
 
     __slots__ = ("_value", "met")
 
@@ -57,10 +57,10 @@ class _Twin:
 
 
 class Keyed(Node):
-    """A dict in insertion order whose deletions can be undone in place.
+    """The base class of insertion-ordered containers whose deletions can be undone without losing the order.
 
-    Python cannot put an entry back into the middle of a dict. So entries get sequence numbers (`_order`, made when they are
-    first needed), and the order is restored once, at the end of a rollback.
+    Python cannot reinsert an entry into the middle of a dict. Entries therefore get sequence numbers (`_order`, created
+    lazily), and the order is restored once, at the end of a rollback.
     """
 
     __slots__ = ("_items", "_next", "_order")
@@ -78,19 +78,20 @@ class Keyed(Node):
         self._next = 0
 
     def _moot_admitted(self, kind: StateType, key: Any) -> Any:
-        """A key as its type has it. One that is here may be named by an equal value of another type, as a Principal by its
-        text. Raises TypeError or ValueError.
+        """Validate a key and return it as its declared type. Raises TypeError or ValueError.
+
+        An existing key may be given as an equal value of another type, such as a Principal as its string.
         """
         try:
             return kind.admit(key)
         except (TypeError, ValueError):
-            with suppress(TypeError):  # it may have no hash
+            with suppress(TypeError):  # the key may be unhashable
                 if METER.semantics >= 2 and key in self._items:
                     return self._moot_present(key)
             raise
 
     def _moot_present(self, key: Any) -> Any:
-        """The key that is here and equals this one, if there is one."""
+        """Return the stored key that equals `key`, or `key` itself if there is none."""
         twin = _Twin(key)
         return twin.met if twin in self._items else key
 
@@ -119,26 +120,26 @@ class Keyed(Node):
             return
         order = self._order or self._sequences()
         if type(key) is not str and type(key) is not int:
-            key = self._moot_present(key)  # if this is undone, 1.0 comes back, and not 1.00
+            key = self._moot_present(key)  # an undo must restore the stored key: 1.0, not 1.00
         del self._items[key]
         journal.undo.append((self._undo_delete, key, value, order.pop(key), journal, is_only_here))
-        if is_only_here:  # what `release` comes to, without an undo entry of its own
+        if is_only_here:  # equivalent to `release`, without a separate undo entry
             set_parent(value, None)
 
     def _sequences(self) -> dict[Any, int]:
-        """A number for each entry that rises in insertion order."""
+        """Return the sequence number of each entry. The numbers increase in insertion order."""
         if self._order is None:
-            self._next = len(self._items)  # first, because a read may be interrupted in between
+            self._next = len(self._items)  # set first, because a read may be interrupted between the two lines
             self._order = {present: sequence for sequence, present in enumerate(self._items)}
         return self._order
 
     def _moot_snapshot(self) -> Any:
-        """The entries, and their sequence numbers if they have some."""
+        """Return the entries, and their sequence numbers if they have any."""
         items = {key: snapshot(value) for key, value in self._items.items()} if self._moot_has_parts() else self._items.copy()
         return items, self._order and self._order.copy()
 
     def _moot_has_parts(self) -> bool:
-        """Whether the values may be nodes."""
+        """Return whether the values may be nodes."""
         return True
 
     def _undo_delete(self, key: Any, value: Any, sequence: int, journal: Journal, was_only_here: bool) -> None:
@@ -152,7 +153,7 @@ class Keyed(Node):
 
     def _restore_order(self) -> None:
         order = self._order
-        if order is None:  # the deletions were made after a clear that has been undone as well
+        if order is None:  # the deletions followed a clear that has also been undone
             return
         self._items = {key: self._items[key] for key in sorted(self._items, key=order.__getitem__)}
 
@@ -354,7 +355,7 @@ def _charged(pairs: Iterable[Any]) -> Iterator[Any]:
 
 
 def _merges(other: object) -> bool:
-    """Whether `|` takes the value. Code of format 1 has no such operator."""
+    """Return whether `|` accepts the operand. Bundle format 1 does not support the operator."""
     return METER.semantics >= 2 and isinstance(other, dict | Dict)
 
 
@@ -366,7 +367,7 @@ def _plain_dict(other: Any) -> dict[Any, Any]:
 
 
 class DictType(StateType):
-    """`dict[K, V]`. In JSON an object whose member names are the wire keys."""
+    """The state type of `dict[K, V]`. Its JSON form is an object whose member names are the wire keys."""
 
     __slots__ = ("flat", "key", "value")
 
@@ -404,7 +405,7 @@ class DictType(StateType):
         return value
 
     def _made(self, value: Any, items: dict[Any, Any]) -> Dict[Any, Any]:
-        """The dictionary of these items, which were made from an author's value."""
+        """Build a Dict from `items`, which were validated from the author's `value`."""
         if len(items) != len(value):
             raise ValueError("two keys of the dictionary are the same")
         charge_copied(2 * len(items))
@@ -416,7 +417,7 @@ class DictType(StateType):
         return made
 
     def empty(self) -> Dict[Any, Any]:
-        """A free empty dictionary."""
+        """Return an empty, detached dictionary."""
         return Dict(self, {})
 
     def to_plain(self, value: Any) -> dict[Any, Any]:
@@ -439,7 +440,7 @@ class DictType(StateType):
             raise expected(f"an object ({self.name})", value)
         from_key, from_value = self.key.from_wire_key, self.value.from_json
         items = {from_key(key): from_value(item, depth + 1) for key, item in value.items()}
-        if len(items) != len(value):  # "1.0" and "1.00"
+        if len(items) != len(value):  # for example, "1.0" and "1.00"
             raise ValueError("two keys of the dictionary are the same")
         return Dict(self, items)
 

@@ -1,10 +1,10 @@
-"""The patch between two JSON values.
+"""Computes the patch between two JSON values.
 
-Every patch that a viewer gets is built here. `diff` compares two whole values. `trace.py` and the views of tables know where
-to look, and hand over only those places; they get the same operations as `diff` would give.
+Every patch that a viewer receives is built here. `diff` compares two whole values. `trace.py` and table views know which parts
+changed and pass only those, and they get the same operations as `diff` would produce.
 
-Invariant: a patch is a function of the two values and their declared type. Applied to the old value it gives the new one, with
-the members of every object in the same order.
+Invariant: a patch is a function of the two values and their declared type. Applying it to the old value yields the new value,
+including the member order of every object.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from cluster.documents.state.table import TableType
 from cluster.documents.state.types import StateType
 
 SPLICE_TEXT_MIN: Final = 64
-"""From this length on, a string of no declared type changes by splices."""
+"""The minimum length at which a string without a declared type is patched by splices."""
 ELEMENTS_CHANGED_MAX: Final = 8
-"""An array is replaced if more elements than these come, go or are replaced, and they are more than half of it."""
+"""An array is replaced whole if more than this many elements, and more than half, are added, removed or replaced."""
 MEMBERS_PER_MOVE: Final = 8
-"""A member moves to the end by a removal and an addition. If more than one in so many must move, the patch lists the order."""
+"""A member is moved to the end by removing and adding it. If over one in this many must move, the patch lists the order."""
 
 
 def diff(old: Any, new: Any, *, ordered: bool = True) -> Patch:
-    """The patch from one view to another. Unless `ordered`, it ignores the order of members, so an operator can apply it."""
+    """Return the patch between two views. Unless `ordered`, it ignores member order, so that an operator can apply it."""
     return diff_at((), old, new, ordered=ordered)
 
 
 def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None, *, ordered: bool = True) -> Patch:
-    """The patch between two values at a place of a view. With their type, immutable values are replaced as a whole."""
+    """Return the patch between two values at a path of a view. If `kind` is given, immutable values are replaced whole."""
     if type(old) is not type(new):
         return replacement(path, new)
-    if encode(old) == encode(new):  # true is not 1, 1 is not 1.0, and order counts
+    if encode(old) == encode(new):  # true differs from 1, 1 differs from 1.0, and order matters
         return []
     if kind is not None and kind.leaf:
         return replacement(path, new)
@@ -68,7 +68,7 @@ def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None, *, or
 
 
 def part_type(kind: StateType, name: str) -> StateType:
-    """The type of a member or an element of a mutable value."""
+    """Return the type of a member or an element of a mutable value."""
     kind = kind.without_none
     if isinstance(kind, RecordType):
         return kind.fields[name]
@@ -81,24 +81,28 @@ def part_type(kind: StateType, name: str) -> StateType:
 
 
 def replacement(path: Path, value: Any) -> Patch:
-    """The patch that replaces a value."""
+    """Return a patch that replaces a value."""
     return [{"op": "replace", "path": pointer(path), "value": value}]
 
 
 def splice(path: Path, at: int, delete: int, insert: str) -> dict[str, Any]:
-    """The operation that splices a text."""
+    """Return a splice operation."""
     return {"op": "splice", "path": pointer(path), "at": at, "delete": delete, "insert": insert}
 
 
 def text_patch(path: Path, texts: Alignment) -> Patch:
-    """The splices from one text to another."""
+    """Return the splices that turn one string into another."""
     return [splice(path, start, old_stop - old, texts.new(start, stop)) for old, old_stop, start, stop in texts.hunks()]
 
 
 def array_patch(
     path: Path, hunks: list[Hunk], length: int, values: Callable[[int, int], list[Any]], inner: Callable[[int, int], Patch]
 ) -> Patch:
-    """The patch of an array. length, values: of the new one. inner: the patch from an old element to a new one."""
+    """Return the patch of an array.
+
+    length, values: the length and the slices of the new array.
+    inner: returns the patch from an old element to a new one.
+    """
     patch: Patch = []
     changed, changed_max = 0, max(ELEMENTS_CHANGED_MAX, length // 2)
     for old_start, old_stop, start, stop in hunks:
@@ -122,11 +126,13 @@ def array_patch(
 
 @dataclass(slots=True)
 class ObjectChange:
-    """How an object has changed. It need not name the members at its beginning that have stayed in their places.
+    """A description of how a JSON object changed. It may omit the leading members that kept their positions.
 
-    keys: all members now, in order. name, value: of a member, in JSON. inner: the patch of a member that was there before.
-    before, after: the members behind the last one that is known to have stayed, in their order then and now.
-    left: other members that were there before, and are now gone or among `after`.
+    keys: all current members, in order.
+    name, value: return a member's name and value in JSON form.
+    inner: returns the patch of a member that existed before.
+    before, after: the members that follow the last one known to have kept its position, in their old and new order.
+    left: other members that existed before, and are now either removed or in `after`.
     """
 
     keys: Collection[Any]
@@ -138,7 +144,7 @@ class ObjectChange:
     left: Collection[Any] = ()
 
     def patch(self, path: Path, written: Iterable[Any]) -> Patch:
-        """The patch of the object. written: includes every member whose value has changed."""
+        """Return the patch of the object. `written` must include every member whose value changed."""
         name, keys = self.name, self.keys
         known = {*self.before, *self.left}
         removed, added = known.difference(self.after), self._behind_kept()
@@ -160,11 +166,11 @@ class ObjectChange:
         return patch
 
     def replacement(self, path: Path) -> Patch:
-        """The patch that replaces the object."""
+        """Return a patch that replaces the whole object."""
         return replacement(path, {self.name(key): self.value(key) for key in self.keys})
 
     def _behind_kept(self) -> Sequence[Any]:
-        """The members behind the longest beginning of the object that was there before, in that order."""
+        """Return the members that follow the longest prefix whose members existed before in the same relative order."""
         ranks, last = {key: rank for rank, key in enumerate(self.before)}, -1
         for place, key in enumerate(self.after):
             if ranks.get(key, -1) <= last:

@@ -1,8 +1,8 @@
-"""Errors that handlers meet when they try something that is not possible.
+"""The errors that the state raises in handlers.
 
-`Refused` is the base class of the refusals that authors declare. `StaleEdit` is a refusal too. The others are bugs of the
-handler and end as HandlerFailed. None of them leaves half a change: the write that raised did nothing, and the command is
-rolled back.
+`Refused` is the base class of the refusals that authors declare, and `StaleEdit` is a built-in refusal. The others indicate a
+bug in the handler and are reported as HandlerFailed. None leaves a partial change: the failing write has no effect, and the
+command is rolled back.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 def known_as(name: str) -> Callable[[type[T]], type[T]]:
-    """Gives a class, and its methods, the name that authors know it by: the interpreter's messages have it."""
+    """Rename a class and its methods to the name that authors know, because the interpreter's error messages show it."""
 
     def renamed(cls: type[T]) -> type[T]:
         for each in vars(cls).values():
@@ -37,13 +37,13 @@ class Refused(Exception):
     """
 
     _moot_given: tuple[tuple[Any, ...], dict[str, Any]]
-    """What the refusal was made with, whatever its constructor does with it."""
+    """The constructor's original arguments, regardless of what `__init__` does with them."""
     _moot_told: str | None = None
-    """In the test kit, which rebuilds a refusal from its arguments: the text that the caller was sent."""
+    """The message that the caller received. Set only by the test kit, which rebuilds a refusal from its arguments."""
 
     def __new__(cls, *args: Any, **named: Any) -> Self:
         made = super().__new__(cls, *args, **named)
-        made.__dict__["_moot_given"] = (args, named)  # a frozen dataclass refuses an assignment
+        made.__dict__["_moot_given"] = (args, named)  # a frozen dataclass rejects attribute assignment
         return made
 
     def __str__(self) -> str:
@@ -51,25 +51,25 @@ class Refused(Exception):
 
 
 def is_text_made(refusal: Refused, semantics: int) -> bool:
-    """Whether the text of a refusal is made from what it was given, and not written by its author."""
+    """Return whether a refusal's message is generated from its arguments rather than written by the author."""
     is_written = len(refusal.args) == 1 and isinstance(refusal.args[0], str) and (semantics < 4 or _shows_arguments(refusal))
     return type(refusal).__str__ is Refused.__str__ and not is_written
 
 
 def _shows_arguments(refusal: Refused) -> bool:
-    """Whether the text of a refusal consists of its arguments, and not of its fields."""
+    """Return whether a refusal's message consists of its arguments rather than its fields."""
     has_fields = dataclasses.is_dataclass(refusal) and bool(dataclasses.fields(refusal))
     return bool(refusal.args) and not (has_fields and refusal.args == refusal._moot_given[0])
 
 
 def text_of_refusal(refusal: Refused, text: Callable[[Any], str]) -> str:
-    """What `str` gives for a refusal without a `__str__` of its own. text: gives the text of an argument."""
+    """Return `str(refusal)` for a refusal that does not override `__str__`. `text` formats one argument."""
     args, kind = refusal.args, type(refusal)
     fields: tuple[dataclasses.Field[Any], ...] = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
     if _shows_arguments(refusal):
         return text(args[0] if len(args) == 1 else args)
     about = (kind.__doc__ or "").strip().partition("\n")[0]
-    if fields and about.startswith(f"{kind.__name__}("):  # the docstring that @dataclass makes
+    if fields and about.startswith(f"{kind.__name__}("):  # the docstring that @dataclass generates
         about = ""
     shown = ", ".join([f"{field.name}={text(getattr(refusal, field.name, None))}" for field in fields if field.repr])
     if about and shown:
@@ -104,10 +104,8 @@ class WriteInReadHandler(RuntimeError):
 
 
 class StaleHandle(RuntimeError):
-    """A value of the state was used after the command in which it was read, after it was removed, or outside of any
-    command.
-    """
+    """Raised when a state value is used after the command that read it, after its removal, or outside any command."""
 
 
 class StoredTwice(RuntimeError):
-    """A mutable value was in two places of the state when the command ended."""
+    """Raised when a command ends with the same mutable value stored at two locations in the state."""

@@ -1,6 +1,4 @@
-"""The options of a declared field: `field.public(...)`, `field.private(...)` and `field.visible(...)` return
-`FieldOptions`.
-"""
+"""`FieldOptions`: the field options that `field.public(...)`, `field.private(...)` and `field.visible(...)` return."""
 
 from __future__ import annotations
 
@@ -12,17 +10,17 @@ from typing import Any, Final
 from cluster.documents.meter import METER
 
 WINDOW_ROWS_MAX: Final = 1_000
-"""Most rows that a viewer may ask a window for, unless the declaration says less."""
+"""The default limit on the number of rows that a viewer may request in a window."""
 
 
 def check_option(name: str, value: object, fits: bool, form: str) -> None:
-    """Raise TypeError, which says what to write, unless the argument of a declaration fits. Not for code of format 1."""
+    """Raise a TypeError that shows the expected `form` unless the option is valid. Bundle format 1 is not checked."""
     if not fits and METER.semantics >= 2:
         raise TypeError(f"{name}={getattr(value, '__name__', None) or repr(value)} does not fit: write {form}")
 
 
 class _Absent:
-    """The mark for "no default". None cannot be the mark, because it is a default."""
+    """The sentinel for "no default". None cannot be the sentinel, because it is a valid default."""
 
     def __repr__(self) -> str:
         return "ABSENT"
@@ -57,12 +55,16 @@ def latest(count: int, *, at_most: int | None = None) -> Window:
 
 @dataclass(slots=True, frozen=True)
 class FieldOptions:
-    """The right-hand side of a declaration: `title: str = field.public("")`.
+    """The right-hand side of a field declaration such as `title: str = field.public("")`.
 
-    default: ABSENT when there is none. visibility: "private", "public" or the author's policy.
-    key: the field of a Table's rows that names them. index: the fields of its rows that can be looked up by value.
-    window: how much of a Table a viewer is shown. add: who may add to a Tally from outside.
-    was: the field's name in the previous version. options: anything else.
+    default: the default value, or ABSENT.
+    visibility: "private", "public" or the author's policy.
+    key: the key field of a Table's rows.
+    index: the indexed fields of a Table's rows.
+    window: the rows of a Table that a viewer sees.
+    add: the policy that decides which clients may add to a Tally.
+    was: the field's name in the previous version.
+    options: any other options.
     """
 
     default: Any = ABSENT
@@ -76,8 +78,9 @@ class FieldOptions:
 
 
 def default_in(value: Any) -> Any:
-    """The default that a declaration gives by its value: also by `dataclasses.field(default_factory=list)`, because each
-    document and record gets a copy. Raises TypeError for options of dataclasses that would have no effect.
+    """Return the default of a declaration. Raises TypeError for dataclass options that would have no effect.
+
+    `dataclasses.field(default_factory=list)` is accepted too: one call suffices, because each document and record gets a copy.
     """
     if not isinstance(value, dataclasses.Field) or METER.semantics < 2:
         return value

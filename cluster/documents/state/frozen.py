@@ -1,15 +1,15 @@
-"""Immutable classes of the author: frozen dataclasses and msgspec Structs.
+"""State types for the author's immutable classes: frozen dataclasses and msgspec Structs.
 
     @dataclass(frozen=True)                     class Point(Struct, frozen=True):
     class Point:                                    x: int
         x: int                                      y: int = 0
         y: int = 0
 
-Parameters and results of these types are converted field by field. The same types may be stored: alone, in records and in
-containers. An immutable value needs no copy, no handle and no undo, so it is a leaf of the state.
+Parameters and results of these types are converted field by field. The same types can be stored on their own, in records and in
+containers. An immutable value needs no copy, handle or undo entry, so it is a leaf of the state tree.
 
-Invariant: no author code runs when such a value is made or shown. Fields are set one by one, so a class with an `__init__`,
-`__post_init__` or `__eq__` of its own is refused. Every field is immutable itself, so equal values stay equal.
+Invariant: no author code runs when such a value is built or serialized. Fields are set individually, so a class that defines
+`__init__`, `__post_init__` or `__eq__` is rejected. Every field is itself immutable, so equal values stay equal.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ _STRUCT_OPTIONS: dict[str, Any] = {"array_like": False, "forbid_unknown_fields":
 
 
 def is_frozen(cls: type) -> bool:
-    """Whether the class is a dataclass or a Struct, frozen or not. `frozen_type` says what is wrong with it."""
+    """Return whether the class is a dataclass or a Struct, frozen or not. `frozen_type` does the validation."""
     return dataclasses.is_dataclass(cls) or (issubclass(cls, msgspec.Struct) and cls is not msgspec.Struct)
 
 
 def is_storable(cls: type) -> bool:
-    """Whether the class is a dataclass that the state can hold, if it can hold its fields."""
+    """Return whether the class is a dataclass that the state can hold, assuming that its field types are supported."""
     if not getattr(getattr(cls, "__dataclass_params__", None), "frozen", False):
         return False
     try:
@@ -48,7 +48,7 @@ def is_storable(cls: type) -> bool:
 
 
 class FrozenType(MembersType):
-    """A frozen dataclass or Struct."""
+    """The state type of a frozen dataclass or Struct."""
 
     __slots__ = ("exact", "of")
 
@@ -57,7 +57,7 @@ class FrozenType(MembersType):
     def __init__(self, of: type) -> None:
         super().__init__(of.__name__)
         self.of = of
-        self.exact = METER.semantics < 2  # until the fields are known: one may hold the class itself
+        self.exact = METER.semantics < 2  # provisional until the fields are known: one may refer to this class
 
     def admit(self, value: Any, depth: int = 0) -> Any:
         check_immutable(depth, len(self.fields))
@@ -78,7 +78,7 @@ class FrozenType(MembersType):
             raise located(error, f"{self.name}.{name}") from None
 
     def make(self, values: dict[str, Any]) -> Any:
-        """The object with these admitted values."""
+        """Build an instance from validated field values."""
         if issubclass(self.of, msgspec.Struct):
             return self.of(**values)
         made = object.__new__(self.of)
@@ -90,7 +90,7 @@ class FrozenType(MembersType):
         return {name: each.to_plain(getattr(value, name)) for name, each in self.fields.items()}
 
     def from_plain(self, plain: Any) -> Any:
-        """Names that are gone are dropped and new ones get their default, as in records."""
+        """Load a value. As with records, removed fields are dropped and new fields get their default."""
         if type(plain) is not dict:
             raise expected(self.name, plain)
         return self.make({name: self._read(name, plain, each.from_plain) for name, each in self.fields.items()})
@@ -119,21 +119,22 @@ class FrozenType(MembersType):
 
 
 _TYPE: Final = "_moot_type"
-"""Where a class keeps its type, which is forgotten with it then. It has one, so that schemas tell classes of one name apart."""
+"""The class attribute that caches a class's one state type, by which schemas distinguish classes with the same name."""
 
 
 def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenType:
-    """The type of a class for which `is_frozen` is true. resolve: gives the type of an annotation and the class in which it
-    was written.
+    """Return the state type of a class for which `is_frozen` is true.
 
-    Raises TypeError, which says what to change, for a class whose values are mutable or would differ from what was sent.
+    resolve: returns the type of an annotation, given the class that declares it.
+
+    Raises a TypeError with a suggested fix if the class's values are mutable or would differ from what was sent.
     """
     found: FrozenType | None = vars(cls).get(_TYPE)
     if found is not None:
         return found
     _check_class(cls)
     found = FrozenType(cls)
-    setattr(cls, _TYPE, found)  # before the fields: a class may contain itself
+    setattr(cls, _TYPE, found)  # set before the fields are resolved: a class may contain itself
     annotations = {
         name: (annotation, base) for base in reversed(cls.__mro__) for name, annotation in inspect.get_annotations(base).items()
     }
@@ -176,7 +177,7 @@ def _check_class(cls: type) -> None:
         frozen, compared = bool(options.frozen), bool(options.eq)
     if not frozen:
         raise TypeError(f"{cls.__name__} can change: declare it frozen=True, or derive it from Record")
-    if not compared and METER.semantics >= 2:  # whether two values are one object differs from replica to replica
+    if not compared and METER.semantics >= 2:  # object identity differs between replicas
         raise TypeError(f"{cls.__name__} has eq=False: leave it out, so that values are compared by their fields")
     for base in cls.__mro__[:-1]:
         if base.__module__ == msgspec.Struct.__module__:
@@ -187,13 +188,13 @@ def _check_class(cls: type) -> None:
 
 
 def is_written(function: Any) -> bool:
-    """Whether the author wrote the function. The dataclass decorator compiles its own functions from a string."""
+    """Return whether the author wrote the function. The dataclass decorator compiles its functions from a string."""
     code = getattr(function, "__code__", None)
     return code is not None and code.co_filename not in ("<string>", dataclasses.__file__)
 
 
 def _declared(cls: type) -> Iterable[tuple[str, Any]]:
-    """(name, default or ABSENT) of each field. Raises TypeError for a default that is made by code."""
+    """Yield (name, default or ABSENT) for each field. Raises TypeError for a default factory."""
     for field in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else msgspec.structs.fields(cls):
         factory = field.default_factory
         if factory is not dataclasses.MISSING and factory is not msgspec.NODEFAULT:

@@ -1,13 +1,13 @@
-"""Indexes of a Table: find the rows with a certain value in a field, without looking at the others.
+"""Secondary indexes of a Table, which find the rows with a given field value without a scan.
 
     jobs: Table[Job] = field.private(index=("state", "owner"))
 
-An index is built from the rows when it is first used, and kept up to date with every write from then on. Each change of it
-has its undo in the journal. It is no part of the dump.
+An index is built from the rows on first use, and every later write maintains it. Each index change has an undo entry in the
+journal. Indexes are not part of the dump.
 
-Invariant: after every write and every rollback, an index that exists has for each value exactly the names of the rows with
-that value. As in a scan, 1.0 equals 1.00. The cost of a query is a function of the state alone, because replicas differ in
-which indexes they have built.
+Invariant: after every write and every rollback, each built index maps every value to exactly the names of the rows that have
+it. As in a scan, 1.0 equals 1.00. The steps charged for a query depend only on the state, because replicas differ in which
+indexes they have built.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from typing import Any
 from cluster.documents.state.journal import Journal
 
 SPARE = 16
-"""So many names that have left may always be held."""
+"""The number of stale entries that a `_First` heap may always hold."""
 
 
 class Indexes:
-    """The indexes of one table.
+    """The secondary indexes of one table.
 
-    by_field: value -> names of its rows, for each indexed field that was used.
+    by_field: for each index that has been used, a map from value to row names.
     """
 
     __slots__ = ("_firsts", "by_field", "fields")
@@ -34,10 +34,10 @@ class Indexes:
         self.fields = fields
         self.by_field: dict[str, dict[Any, dict[Any, None]]] = {}
         self._firsts: dict[tuple[str, Any], _First] = {}
-        """By field and value, where somebody asked for the first row."""
+        """The heaps for each field and value whose first row has been queried."""
 
     def names(self, field: str, value: Any, rows: dict[Any, Any], journal: Journal | None) -> Collection[Any]:
-        """The names of the rows that have `value`, in no order. Raises TypeError for a value that cannot be looked up."""
+        """Return the names of the rows that have `value`, unordered. Raises TypeError for an unhashable value."""
         found = self.by_field.get(field)
         if found is None:
             found = {}
@@ -45,18 +45,18 @@ class Indexes:
                 found.setdefault(row.__dict__[field], {})[name] = None
             self.by_field[field] = found
             if journal is not None and journal.active:
-                journal.undo.append((self.forget,))  # what is undone after this was written before the index was there
+                journal.undo.append((self.forget,))  # the remaining undo entries predate the index
         return found.get(value, ())
 
     def first(self, field: str, value: Any, names: Iterable[Any], order: Mapping[Any, int]) -> Any:
-        """That of `names` which is first in `order`. names: what `names` gave for this field and value, and not empty."""
+        """Return the earliest of `names` in `order`. `names` must be the non-empty result of `self.names` for this value."""
         first = self._firsts.get((field, value))
         if first is None:
             first = self._firsts[field, value] = _First(names)
         return first.of(self.by_field[field][value], order)
 
     def forget(self) -> None:
-        """Drop the indexes. They are built anew when they are needed."""
+        """Drop the indexes. They are rebuilt on demand."""
         self.by_field.clear()
         self._firsts.clear()
 
@@ -68,7 +68,7 @@ class Indexes:
             journal.undo.append((self.delete, name, row, None))
 
     def delete(self, name: Any, row: Any, journal: Journal | None) -> None:
-        """Remove a row, under the values that it has."""
+        """Remove a row, using its current field values."""
         for field in self.by_field:
             self._drop(field, row.__dict__[field], name)
         if journal is not None and self.by_field:
@@ -88,7 +88,7 @@ class Indexes:
         if self._firsts and (first := self._firsts.get((field, value))) is not None:
             first.added.append(name)
             if first.size > SPARE + 2 * len(self.by_field[field][value]):
-                del self._firsts[field, value]  # most names have left; it is made anew when somebody asks
+                del self._firsts[field, value]  # most entries are stale; the next query rebuilds the heap
 
     def _drop(self, field: str, value: Any, name: Any) -> None:
         names = self.by_field[field][value]
@@ -99,23 +99,26 @@ class Indexes:
 
 
 class _First:
-    """Finds the first of some names without looking at the others. added: names that came since it was last asked."""
+    """A heap with lazy deletion that finds the first row among those with one indexed value.
+
+    added: the names that were added since the last query.
+    """
 
     __slots__ = ("_heap", "_pushed", "added")
 
     def __init__(self, names: Iterable[Any]) -> None:
         self._heap: list[tuple[int, int, Any]] = []
-        """Places, with a number that makes each entry differ, and names. Names that left are still there."""
+        """Entries of (sequence number, unique tiebreaker, name), including stale ones."""
         self._pushed = 0
         self.added = list(names)
 
     @property
     def size(self) -> int:
-        """How many names it holds, with those that left and came again."""
+        """The number of entries, including stale and duplicate ones."""
         return len(self._heap) + len(self.added)
 
     def of(self, names: Collection[Any], order: Mapping[Any, int]) -> Any:
-        """The first of `names`, which are those that were added and did not leave."""
+        """Return the first of `names`, which must be the names that were added and are still present."""
         heap = self._heap
         for name in self.added:
             if name in names:

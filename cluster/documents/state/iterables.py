@@ -1,7 +1,7 @@
-"""Charges for the iterables that authors pass to the containers of the state.
+"""Meters the iterables that authors pass to the state's containers.
 
-An iterator that runs author code, or that the sandbox made, charges for each item itself. Those of the interpreter do not:
-`iter(range(10**12))` costs nothing to make and nothing to advance.
+An iterator that runs author code, or that the sandbox created, already charges for each item. The interpreter's own iterators
+do not: `iter(range(10**12))` is free to create and free to advance.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _NATIVE_MODULES: Final = frozenset({"builtins", "collections", "_collections"})
 
 
 def metered(items: Iterable[T]) -> Iterable[T]:
-    """The same items, at a step each unless their iterator charges for them. Code before format 4 gets them for nothing."""
+    """Return the items, charging one step each unless their iterator already charges. They are free before bundle format 4."""
     if METER.semantics < 4:
         return items
     iterator = iter(items)
@@ -31,7 +31,7 @@ def _charging(iterator: Iterator[T]) -> Iterator[T]:
 
 
 def affordable_list(items: Iterable[T]) -> list[T]:
-    """The items as a list, for a caller that charges for them afterwards. Raises Exhausted before it takes too many."""
+    """Collect the items for a caller that charges for them afterwards. Raises Exhausted once they exceed the budget."""
     kind = items.__class__
     if kind is list or kind is tuple or METER.semantics < 4:
         return list(items)

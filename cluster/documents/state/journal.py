@@ -1,13 +1,11 @@
-"""`Journal`: every tracked write of the running command, the calls that undo it, and `Changes`, which remain after the
-commit.
+"""`Journal`, the write log and undo log of the running command, and `Changes`, the writes of a committed command.
 
 A write is a tuple `(operation, path, type, plain, old)`: a JSON Patch operation with the value in plain form, and a snapshot of
-what it replaces. Both are taken when the value is written, so later mutation cannot change them. Undo entries are calls, made
-in reverse order. Both lists grow with what is written or removed, and with nothing else.
+the value that it replaces. Both are captured at the time of the write, so later mutation cannot affect them. Undo entries are
+calls that run in reverse order. Both logs grow only with the data that is written or removed.
 
-Invariant: values are checked before the first entry is made, and entries are made before control returns to the author. So
-after `rollback` the state is what it was at `begin`, in value, order and size. The journal does not decide who may see
-what.
+Invariant: values are validated before the first entry is added, and entries are added before control returns to the author's
+code. `rollback` therefore restores the value, order and size that the state had at `begin`. The journal does no access control.
 """
 
 from __future__ import annotations
@@ -30,10 +28,10 @@ if TYPE_CHECKING:
 
 SPLICES_RETAINED_MAX = 1024
 CHANGE_BYTES = 96
-"""Approximate memory of one write, without its value."""
+"""The approximate memory overhead of one write, excluding its value."""
 
 Path = tuple[str | int, ...]
-"""From the document down. Names and wire keys are str, positions in a list are int."""
+"""A path from the document root. Field names and wire keys are str; list positions are int."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _recorded = itemgetter(0, 1, 3)
@@ -41,7 +39,7 @@ _recorded = itemgetter(0, 1, 3)
 
 
 class Operation(enum.IntEnum):
-    """Kinds of writes. The numbers are stable: they are in the chain."""
+    """The kinds of write. The numbers are hashed into the digest chain and must not change."""
 
     ADD = 0
     REPLACE = 1
@@ -52,23 +50,23 @@ class Operation(enum.IntEnum):
 ADD, REPLACE, REMOVE, SPLICE = (int(operation) for operation in Operation)
 
 Write = tuple[int, Path, "StateType | None", Any, Any]
-"""(operation, path, type of the value, plain value, old value). REMOVE has no type and no value; SPLICE has no type, and (at,
-delete, insert) as its value.
+"""(operation, path, value type, plain value, old value). REMOVE has no type and no value. SPLICE has no type, and its value is
+(at, delete, insert).
 
-The old value is a snapshot (`node.snapshot`), and None for ADD. The removal of a key has (snapshot, sequence number of the
-key). SPLICE has (deleted text, edit). The splices of one call with a `base` share their `edit`, which is the length of the log
-before that call; all others have None.
+The old value is a snapshot (`node.snapshot`), or None for ADD. For the removal of a key it is (snapshot, the key's sequence
+number), and for SPLICE it is (deleted text, edit). The splices of one call with a `base` share the same `edit`, which is the
+length of the log before that call; for all other splices it is None.
 """
 
 
 class Ordered(Protocol):
-    """A container that has to restore its insertion order after deletions were undone."""
+    """A container that must restore its insertion order after deletions are undone."""
 
     def _restore_order(self) -> None: ...
 
 
 class Lifetime:
-    """How long handles are valid. All handles of one command share one object. They are invalid when `journal` is None."""
+    """A validity token that all handles of one command share. The handles are stale once `journal` is None."""
 
     __slots__ = ("journal",)
 
@@ -77,9 +75,10 @@ class Lifetime:
 
 
 class Shared:
-    """A value that was stored while it had another place (see places.py).
+    """The extra locations of an aliased value: one that was stored while it was already stored elsewhere (see places.py).
 
-    places: the others, each a container with the slot in it. traceback: the author's line that stored it.
+    places: the other locations, each a (container, slot) pair.
+    traceback: the line of the author's code that stored the value.
     """
 
     __slots__ = ("places", "traceback", "value")
@@ -91,13 +90,13 @@ class Shared:
 
 
 class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
-    """The writes of one command. It refers to nothing of the state, so it can be kept in a ring.
+    """The writes of one committed command. It holds no references into the state, so it can be kept in a ring buffer.
 
     index: the document index of the command.
-    operations: the writes in order, with those that are `Journal.unlogged`.
-    writes: the canonical bytes of the logged ones, b"" when there are none. The same command on the same state gives the
-    same bytes on every supported Python.
-    size: approximate bytes held, for bounding a ring.
+    operations: the writes in order, including those in `Journal.unlogged`.
+    writes: the canonical encoding of the logged writes, or b"" if there are none. The same command on the same state produces
+    the same bytes on every supported Python.
+    size: the approximate bytes held, used to bound the ring buffer.
     """
 
     index: int
@@ -107,7 +106,7 @@ class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
 
     @property
     def fields(self) -> frozenset[str]:
-        """Names of the top-level fields that were written."""
+        """The names of the top-level fields that were written."""
         return frozenset(str(operation[1][0]) for operation in self.operations)
 
     def __bool__(self) -> bool:
@@ -115,21 +114,22 @@ class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
 
 
 class Journal:
-    """The log of one document's writes.
+    """The transaction journal of one document, which records the running command's writes and how to undo them.
 
     read_only: while set, every write raises WriteInReadHandler.
-    splices_retained_max: how many splices each Text keeps for transforming edits (a setting of the space).
-    charge: called with the amount of work that follows the size of a container, before it is done. May raise.
-    reads: while it is a set, the names of fields that are read are added to it.
+    splices_retained_max: how many splices each Text retains for transforming edits (a space setting).
+    charge: called before work that is proportional to a container's size, with the amount. May raise.
+    reads: if not None, collects the names of the fields that are read.
     index: the document index of the running command.
-    size: the size of the state in approximate bytes, kept with every write.
-    shared: values that may have more than one place now, by their ids.
-    saved: the ids of values that `undo` restores as a whole, so that further writes to them need no entry.
-    unlogged: writes that are not part of the chain, each with the length of `log` at its time. Patches need their old values.
-    author: tells which line of the author is running.
+    size: the approximate size of the state in bytes, updated on every write.
+    shared: the values that may currently have more than one location, by id.
+    saved: the ids of values that `undo` restores whole, so that further writes to them need no undo entry.
+    unlogged: writes that are excluded from the digest chain, each with the length of `log` at the time. Patches need their old
+    values.
+    author: returns the line of the author's code that is running.
     """
 
-    # No dataclass: entries of `undo` name the journal, and execution/blobs.py looks into all dataclasses there.
+    # Not a dataclass: entries of `undo` reference the journal, and execution/blobs.py traverses every dataclass in them.
     __slots__ = (
         "active",
         "author",
@@ -170,7 +170,7 @@ class Journal:
         self.author: Callable[[], TracebackType | None] | None = None
 
     def begin(self, *, index: int = 0, new_id: Callable[[], int] | None = None) -> None:
-        """Start a command. index: its document index. new_id: source of row ids, below 2**64, derived from its seed."""
+        """Start the command with this document index. `new_id` generates row ids below 2**64 from the command's seed."""
         assert not self.active, "a command is running already"
         self.end_handles()
         self.active = True
@@ -190,7 +190,7 @@ class Journal:
         self.log = []
         self._end()
         size = len(writes) + CHANGE_BYTES * len(log)
-        if self.size < self.size_before:  # the writes keep what was removed
+        if self.size < self.size_before:  # the writes retain the removed values
             size += self.size_before - self.size
         return Changes(self.index, log, writes, size)
 
@@ -207,7 +207,7 @@ class Journal:
         self._end()
 
     def rollback(self) -> None:
-        """End the command and restore the state at its begin exactly: values, order, size. Its handles become invalid."""
+        """End the command and restore the values, order and size that the state had at `begin`. Its handles become invalid."""
         assert self.active, "no command is running"
         deque(starmap(call, reversed(self.undo)), maxlen=0)  # faster than a loop
         for container in self.disordered.values():
@@ -217,31 +217,31 @@ class Journal:
         self._end()
 
     def check_writable(self) -> None:
-        """Raise WriteInReadHandler or StaleHandle unless a command is running that may write."""
+        """Raise WriteInReadHandler or StaleHandle unless a command that may write is running."""
         if self.read_only:
             raise WriteInReadHandler
         if not self.active:
             raise StaleHandle("state can only be changed while a command runs")
 
     def charge_for(self, amount: int) -> None:
-        """Charge for work of this size before it is done."""
+        """Charge for this amount of work before it is done."""
         if self.charge is not None:
             self.charge(amount)
 
     def share(self, value: Node, parent: Node, slot: Any) -> None:
-        """Note that a value which is stored now has another place already."""
+        """Record the existing location of a value that is being stored again."""
         shared = self.shared.setdefault(id(value), Shared(value))
         shared.places.append((parent, slot))
         if self.author is not None:
             shared.traceback = self.author()
 
     def places(self, value: Node) -> list[tuple[Node, Any]]:
-        """The places of a value beside the one that it knows."""
+        """Return the locations of a value other than its `_parent` and `_slot`."""
         shared = self.shared.get(id(value))
         return shared.places if shared is not None else []
 
     def handles(self) -> Lifetime:
-        """The lifetime of handles that are taken now. It ends with the running command or read."""
+        """Return the lifetime for new handles, which ends with the running command or read."""
         if self.lifetime is None:
             self.lifetime = Lifetime(self)
         return self.lifetime
@@ -260,7 +260,7 @@ class Journal:
         self.end_handles()
 
     def end_handles(self) -> None:
-        """Make all handles invalid that were taken until now."""
+        """Invalidate all existing handles."""
         if self.lifetime is not None:
             self.lifetime.journal = None
             self.lifetime = None

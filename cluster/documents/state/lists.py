@@ -1,10 +1,10 @@
-"""`List`: a `list[T]` in state.
+"""`List`: the state's `list[T]`.
 
-It implements MutableSequence and does not derive from list: C code writes into lists without calling our methods, which
-would bypass the undo. Slices, sums and copies are plain lists.
+It implements MutableSequence instead of subclassing list, because C code writes to lists without calling overridden methods and
+would bypass the undo log. Slices, concatenations and copies are plain lists.
 
-Invariant: arguments are read and checked before anything is written. An iterator or a value that raises leaves the list as
-it was.
+Invariant: arguments are consumed and validated before anything is written. If an iterator or a value raises, the list is
+unchanged.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.documents.state.places import log, log_all, place, release, taken
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 
 MOVE_SHIFT = 6
-"""Elements that are moved for one step, as a power of two."""
+"""The base-2 logarithm of the number of elements that can be shifted for one step."""
 
 T = TypeVar("T")
 
@@ -227,7 +227,7 @@ class List(Node, MutableSequence[T]):
             raise ValueError("the list was changed while it was sorted")
         self._assign(copied)
 
-    # The writes that all methods above use
+    # Write primitives for the methods above
 
     def _position(self, index: SupportsIndex) -> int:
         self._check_live()
@@ -257,7 +257,7 @@ class List(Node, MutableSequence[T]):
         items[at] = new
 
     def _moot_remove(self, at: int) -> None:
-        """`_splice(at, at + 1, [])`, but faster."""
+        """A fast path for `_splice(at, at + 1, [])`."""
         journal = self._writing()
         item_type, items = self._type.item, self._items
         old = items[at]
@@ -274,7 +274,7 @@ class List(Node, MutableSequence[T]):
         del items[at]
 
     def _splice(self, start: int, stop: int, values: list[Any]) -> list[Any]:
-        """Replace items[start:stop]. Returns the stored elements, handed out."""
+        """Replace items[start:stop], and return handles to the stored elements."""
         journal = self._writing()
         item_type, items = self._type.item, self._items
         if journal is None:
@@ -306,7 +306,7 @@ class List(Node, MutableSequence[T]):
         return new
 
     def _moot_exchange(self, start: int, old: list[Any], new: list[Any], journal: Journal | None) -> None:
-        """Take the places of old elements away, and give new ones theirs."""
+        """Detach the old elements and attach the new ones."""
         for offset, value in enumerate(old):
             release(value, self, start + offset, journal)
         for offset, value in enumerate(new):
@@ -316,7 +316,7 @@ class List(Node, MutableSequence[T]):
         self._items[start : start + added] = old
 
     def _assign(self, values: list[Any]) -> None:
-        """Replace all elements. Elements that are in the list already are kept."""
+        """Replace all elements, reusing those that are already in the list."""
         journal = self._writing()
         item_type, old = self._type.item, self._items
         if journal is None:
@@ -385,19 +385,19 @@ class List(Node, MutableSequence[T]):
 
 
 def _copied(other: Any) -> list[Any]:
-    """The other operand of `+` as a list."""
+    """Return the other operand of `+` as a list."""
     if METER.semantics >= 4:
         charge_copied(len(other))
     return list(other)
 
 
 def _adds(other: object) -> bool:
-    """Whether `+` takes the value. In code of format 1 it takes everything that can be iterated."""
+    """Return whether `+` accepts the operand. Bundle format 1 accepts any iterable."""
     return isinstance(other, list | List) or METER.semantics < 2
 
 
 class ListType(StateType):
-    """`list[T]`."""
+    """The state type of `list[T]`."""
 
     __slots__ = ("flat", "item")
 
@@ -432,7 +432,7 @@ class ListType(StateType):
         return value
 
     def _made(self, value: Any, items: list[Any]) -> List[Any]:
-        """The list of these items, which were made from an author's value."""
+        """Build a List from `items`, which were validated from the author's `value`."""
         charge_copied(len(items))
         made: List[Any] = List(self, items)
         if isinstance(value, List):
@@ -442,7 +442,7 @@ class ListType(StateType):
         return made
 
     def empty(self) -> List[Any]:
-        """A free empty list."""
+        """Return an empty, detached list."""
         return List(self, [])
 
     def to_plain(self, value: Any) -> list[Any]:

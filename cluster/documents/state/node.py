@@ -1,19 +1,19 @@
-"""`Node`: the part that all mutable values of the state share: their place in the tree, and how long a handle to them is
-valid.
+"""`Node`: the base class of mutable state values, which tracks their location in the state tree and the validity of handles.
 
-A node is free or attached. Authors make free nodes (`_lifetime` is None); writes change them directly. An attached node was
-reached through a StateRoot; its writes go through the journal. It gets its lifetime when it is handed out, from parent to
-child. So a handle from an earlier command is recognised, and no list of handles is needed. places.py says where nodes are.
+A node is either detached ("free") or attached. Authors create detached nodes (`_lifetime` is None), and writes change them
+directly. An attached node was reached through a StateRoot, and its writes go through the journal. It inherits its parent's
+lifetime when it is returned to the author, so a handle from an earlier command is detected without keeping a list of handles.
+places.py tracks the locations of nodes.
 
-Comparing, copying and printing a value reach its parts without handing them out. Such a part may still have the lifetime of
-an earlier command or read, or none. It counts as reached through the node above it (`_moot_reached`).
+Comparing, copying or printing a value visits its children without returning them to the author. Such a child may have no
+lifetime, or that of an earlier command or read, so it uses the lifetime of an ancestor (`_moot_reached`).
 
-Where the state can only keep a copy of what an author stored, a change of the original would be lost, so it raises (`stored`,
-`check_stored`).
+Sometimes the state can only keep a copy of the value that an author stored. A change to the original would be lost, so it
+raises an error (`stored`, `check_stored`).
 
-Invariant: a parent finds a child by identity, never by equality. Reading a plain field of a record does not check the handle;
-everything else does. What was handed out before the running command changes neither its outcome nor its steps, because replicas
-differ in the reads that they served.
+Invariant: a parent finds a child by identity, never by equality. Every access checks the handle, except reading an immutable
+field of a record. Handles created before the running command affect neither its outcome nor its steps, because replicas serve
+different reads.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
     from cluster.documents.state.index import Indexes
 
 STORED: Final = Lifetime(Journal())
-"""The lifetime of free values of which the state has a copy."""
+"""The lifetime of detached values that were copied into the state."""
 
 DEPTH_MAX = 32
-"""How deep values may be nested. The bound also ends values that contain themselves."""
+"""The maximum nesting depth of values. The limit also stops the recursion into cyclic values."""
 
 N = TypeVar("N", bound="Node")
 
 
 class Node:
-    """A mutable value of the state tree. Subclasses say where a child is, how they are copied and how large they are."""
+    """A mutable value in the state tree. Subclasses define how to locate a child, and how to copy and snapshot the value."""
 
     __slots__ = ("_lifetime", "_parent", "_slot")
 
@@ -48,43 +48,43 @@ class Node:
     _moot_is_root: ClassVar[bool] = False
     _moot_is_table: ClassVar[bool] = False
     _moot_is_list: ClassVar[bool] = False
-    """Whether the slots below are positions. They are only hints, in which replicas differ."""
+    """Whether the children's slots are positions. Positions are only hints, and may differ between replicas."""
     _moot_has_alike: ClassVar[bool] = False
-    """Whether it may be new and hold one part twice. Only a Record with two fields of one type does."""
+    """Whether a new node may hold the same child twice. True only for a Record with two fields of the same type."""
     _key_field: str | None = None
-    """The field that names the rows below. Only a Table has one."""
+    """The key field of the rows. Set only on a Table."""
     _indexes: Indexes | None = None
-    """Indexes that follow writes to fields of the rows below. Only a Table has them."""
+    """The indexes that track writes to the rows' fields. Set only on a Table."""
 
     def _locate(self, child: Node, slot: Any) -> str | int | None:
-        """The path step that leads to `child`, which was put into `slot`. None when it is not here."""
+        """Return the path step to `child`, which was stored in `slot`, or None if it is no longer here."""
         return None
 
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:
-        """The nodes right below this one, each with its slot."""
+        """Return the direct child nodes, each with its slot."""
         return ()
 
     def _moot_is_new(self) -> bool:
-        """Whether it has no place yet, and holds nothing that may have one. Quick, and false when it is not sure."""
+        """Return whether neither this node nor a descendant is stored elsewhere. A fast check that is false when in doubt."""
         return self._parent is None and not self._moot_parts()
 
     def _moot_part_alike(self, journal: Journal) -> bool:
-        """Called when a new node is stored that `_moot_has_alike`. Returns whether it still holds a part twice."""
+        """Called when a new node with `_moot_has_alike` is stored. Returns whether it still holds the same child twice."""
         return False
 
     def _clone(self, depth: int = 0) -> Node:
-        """A free copy of this node and everything below it. Raises ValueError when it is nested too deeply for `depth`."""
+        """Return a detached deep copy. Raises ValueError if it would be nested too deeply at `depth`."""
         raise AssertionError(f"{type(self).__name__} cannot be copied")
 
     def _moot_snapshot(self) -> Any:
-        """See `snapshot`."""
+        """Return the node's contents in a form that later writes do not change (see `snapshot`)."""
         raise AssertionError(f"{type(self).__name__} has no snapshot")
 
     def _date(self, journal: Journal) -> None:
-        """Called when a command stores this node. Texts remember the command."""
+        """Called when a command stores this node. A Text records the command's index."""
 
     def _moot_reached(self) -> Lifetime | None:
-        """The valid lifetime of this node or of the nearest one above it. None for a free node and for a stale handle."""
+        """Return the valid lifetime of this node or its nearest ancestor, or None for a detached node or a stale handle."""
         node: Node | None = self
         while node is not None:
             lifetime = node._lifetime
@@ -99,7 +99,7 @@ class Node:
             _refuse_stale(self)
 
     def _writing(self) -> Journal | None:
-        """The journal to write to, or None for a free node. Raises StaleHandle or WriteInReadHandler."""
+        """Return the journal to write to, or None for a detached node. Raises StaleHandle or WriteInReadHandler."""
         lifetime = self._lifetime
         if lifetime is not None and (journal := lifetime.journal) is not None and journal.active and not journal.read_only:
             return journal
@@ -117,7 +117,7 @@ class Node:
         return journal
 
     def _charge(self, amount: int) -> None:
-        """Pay for going through `amount` elements. A free node costs about as much as a list or dictionary of the author."""
+        """Charge for visiting `amount` elements. A detached node costs about as much as a plain list or dict."""
         lifetime = self._lifetime
         if lifetime is not None and lifetime.journal is not None and lifetime is not STORED:
             lifetime.journal.charge_for(amount)
@@ -145,25 +145,25 @@ def _refuse_stored(node: Node) -> NoReturn:
 
 
 set_lifetime: Callable[[Node, Lifetime | None], None] = vars(Node)["_lifetime"].__set__
-"""The slot's own setter, because Record intercepts assignments to attributes. It is much slower than a read."""
+"""The slot descriptor's setter, which bypasses Record's `__setattr__`. It is much slower than a read."""
 set_parent: Callable[[Node, Node | None], None] = vars(Node)["_parent"].__set__
 set_slot: Callable[[Node, Any], None] = vars(Node)["_slot"].__set__
 
 
 def stored(value: Node) -> None:
-    """Note that the state has a copy of a free value. In code of format 1, writes to it are lost without a word."""
+    """Mark a detached value as copied into the state. In bundle format 1, later writes to it are silently lost."""
     if METER.semantics >= 2 and not METER.sends and value._lifetime is None and value._moot_reached() is None:
         set_lifetime(value, STORED)
 
 
 def stored_plain(value: list[Any] | dict[Any, Any], kept: Node) -> None:
-    """Note what the state keeps for an author's list or dictionary. See `check_stored`."""
+    """Record the node that the state keeps for an author's plain list or dict. See `check_stored`."""
     if METER.semantics >= 2 and METER.runs and not METER.sends:
         METER.stored.setdefault(id(value), Stored(value, value.copy(), kept))
 
 
 def check_stored() -> None:
-    """Raise StaleHandle when the author changed a list or dictionary after it was stored: the change would be lost."""
+    """Raise StaleHandle if the author changed a plain list or dict after storing it, because the change would be lost."""
     for value, then, _ in METER.stored.values():
         if value != then:
             raise StaleHandle(
@@ -173,31 +173,33 @@ def check_stored() -> None:
 
 
 def clone(value: Any, depth: int = 0) -> Any:
-    """A free copy of a value as the state keeps it."""
+    """Return a detached copy of a state value."""
     return value._clone(depth) if isinstance(value, Node) else value
 
 
 def snapshot(value: Any) -> Any:
-    """The content of a value, which later writes do not change. It costs no steps. `trace.py` converts it to JSON."""
+    """Capture a value's contents so that later writes do not affect them. Costs no steps. `trace.py` converts them to JSON."""
     return value._moot_snapshot() if isinstance(value, Node) else value
 
 
 def hand_out(value: Any, lifetime: Lifetime | None) -> Any:
-    """Give a value to the author. A node gets the lifetime of the handle through which it was reached."""
+    """Prepare a value for return to the author: a node gets the lifetime of the handle through which it was reached."""
     if lifetime is not None and isinstance(value, Node) and value._lifetime is not lifetime:
         set_lifetime(value, lifetime)
     return value
 
 
 def check_depth(depth: int) -> None:
-    """Raise ValueError when a value at this depth may not have parts."""
+    """Raise ValueError if a value at this depth may not have children."""
     if depth >= DEPTH_MAX:
         raise ValueError(f"values are nested more than {DEPTH_MAX} deep")
 
 
 def check_immutable(depth: int, parts: int) -> None:
-    """Do `check_depth` for an immutable value, and pay for looking at its parts. They may all be one object, at each depth, so
-    making the value has not paid for that. Small values near the top are free, and so are all in code before format 3.
+    """Run `check_depth` for an immutable value, and charge for visiting its children.
+
+    The children at each level may all be the same object, so building the value did not pay for the visit. Small values near
+    the root are free, and so are all values before bundle format 3.
     """
     if depth > 1 or parts >= ITEMS_PER_STEP:
         check_depth(depth)

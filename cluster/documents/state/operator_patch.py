@@ -1,16 +1,15 @@
-"""Applies a JSON Patch to the state as tracked writes: the reverse of patch.py, for an operator's repair.
+"""Applies a JSON Patch to the state as tracked writes, so that an operator can repair a document.
 
-Operations and their forms are those of patch.py (add, replace, remove, splice), and `test` of RFC 6902, which compares.
-Every operation goes through the declared types, like a write of a handler. Fields that the class does not declare, and
-values that it would not accept, are refused.
+The operations are those of patch.py (add, replace, remove, splice), plus `test` from RFC 6902. Like a handler's writes, every
+operation is validated against the declared types, so undeclared fields and invalid values are rejected.
 
     {"op": "replace", "path": "/title", "value": "tea"}              a field; fields are never added or removed
     {"op": "add", "path": "/members/-", "value": "ann@acme"}         the end of a list or an OrderedSet
     {"op": "remove", "path": "/bids/ann@acme"}                       an entry of a dict, a list, an OrderedSet or a Table
-    {"op": "add", "path": "/notes/-", "value": {...}}                a row of a Table without a key: its id is drawn
+    {"op": "add", "path": "/notes/-", "value": {...}}                a row of a Table without a key; its id is generated
 
-Invariant: every write goes through the journal, so a rollback restores the state before, byte for byte. Hidden fields
-cannot be reached.
+Invariant: every write goes through the journal, so a rollback restores the previous state byte for byte. Hidden fields are
+unreachable.
 """
 
 from __future__ import annotations
@@ -31,11 +30,11 @@ from cluster.documents.state.text import Text
 from cluster.documents.state.types import StateType
 
 OPERATIONS_MAX: Final = 1000
-"""Operations in one patch."""
+"""The maximum number of operations in one patch."""
 ROW_ID_DIGITS: Final = 16
 HEXADECIMAL: Final = frozenset("0123456789abcdef")
 END: Final = "-"
-"""The step after the last element of an array. For a Table without a key: a row that gets a new id."""
+"""The path step after the last element of an array. In a Table without a key, it denotes a row with a new id."""
 
 _MEMBERS: Final = {
     "add": frozenset(("op", "path", "value")),
@@ -46,11 +45,11 @@ _MEMBERS: Final = {
 }
 
 PUT: Final = "put"
-"""An operation of programs (wasm/programs.py): adds a row, or replaces the one with its name."""
+"""An upsert operation for WebAssembly programs (wasm/programs.py): adds a row, or replaces the row with the same name."""
 
 
 def check_operations(patch: object, *, puts: bool = False, most: int = OPERATIONS_MAX) -> None:
-    """Raise ValueError unless it is a list of operations. It does not check whether they fit a state. puts: with `PUT`."""
+    """Raise ValueError unless `patch` is a well-formed list of operations, regardless of state. `puts` allows `PUT`."""
     if not isinstance(patch, list):
         raise ValueError("a patch is a list of operations")
     if len(patch) > most:
@@ -68,8 +67,9 @@ def check_operations(patch: object, *, puts: bool = False, most: int = OPERATION
 
 
 def write_scalars(root: StateRoot, patch: Patch) -> bool:
-    """Do what `check_operations` and `write_operations` do, but faster, if a patch only sets fields of the document to scalars.
-    False if it does anything else, or has a wrong form: then nothing was written.
+    """A fast path for `check_operations` and `write_operations`, for a patch that only sets top-level fields to scalars.
+
+    Returns False, without writing anything, if the patch does anything else or is malformed.
     """
     if len(patch) > OPERATIONS_MAX:
         return False
@@ -95,9 +95,9 @@ def write_scalars(root: StateRoot, patch: Patch) -> bool:
 
 
 def write_operations(root: StateRoot, patch: Patch) -> None:
-    """Make the writes that a checked patch asks for, in order. A command has begun on the root's journal.
+    """Apply a validated patch in order. A command must be running on the root's journal.
 
-    Raises ValueError, which names the operation, for what does not fit: the caller then rolls back.
+    Raises a ValueError that identifies the failing operation. The caller must then roll back.
     """
     for place, operation in enumerate(patch):
         try:
@@ -134,11 +134,11 @@ def _write(root: StateRoot, steps: list[str], operation: dict[str, Any]) -> None
         _put(holder, step, operation["value"], new=None if name == PUT else name == "add")
 
 
-# -- where -----------------------------------------------------------------------------------------------------------------
+# Resolving paths
 
 
 def _inside(holder: Any, step: str) -> Any:
-    """The value at a step below a value. Raises KeyError, IndexError, TypeError or ValueError when there is none."""
+    """Return the child of `holder` at `step`. Raises KeyError, IndexError, TypeError or ValueError if there is none."""
     if isinstance(holder, StateRoot):
         if not holder.is_set(step):
             raise KeyError(step)
@@ -158,7 +158,7 @@ def _inside(holder: Any, step: str) -> Any:
 
 
 def _type_at(holder: Any, step: str) -> StateType:
-    """The declared type of what stands, or may stand, at a step below a value."""
+    """Return the declared type of the child of `holder` at `step`, whether or not the child exists."""
     if isinstance(holder, StateRoot):
         return holder.type_of(step)
     if isinstance(holder, Record):
@@ -195,18 +195,18 @@ def _index(step: str, size: int) -> int:
     return int(step)
 
 
-# -- what ------------------------------------------------------------------------------------------------------------------
+# Applying operations
 
 
 def _test(holder: Any, step: str, value: Any) -> None:
-    """Compare. The error does not say which value is there: it may be read by more people than the state."""
+    """Apply `test`. The error omits the actual value, because more users may be able to read the error than the state."""
     found = _type_at(holder, step).to_json(_inside(holder, step))
     if not (_equal if METER.semantics >= 2 else same)(found, value):
         raise ValueError("the test fails: another value is there")
 
 
 def _equal(one: Any, other: Any) -> bool:
-    """Whether two JSON values are equal in RFC 6902: 5 is 5.0, and true is not 1."""
+    """Return whether two JSON values are equal under RFC 6902: 5 equals 5.0, and true does not equal 1."""
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(_equal(value, other[name]) for name, value in one.items())
     if isinstance(one, list) and isinstance(other, list):
@@ -243,8 +243,9 @@ def _insert(holder: List[Any] | OrderedSet[Any], step: str, value: Any) -> None:
 
 
 def _put(holder: Any, step: str, value: Any, *, new: bool | None) -> None:
-    """Add (`new`) or replace the value at a step; None does what fits. As in RFC 6902, `add` may replace an existing value,
-    except a row.
+    """Add (`new` is True), replace (False) or upsert (None) the value at a step.
+
+    As in RFC 6902, `add` may replace an existing value, except for a row.
     """
     if isinstance(holder, Table):
         _put_row(holder, step, value, new=new)
@@ -256,7 +257,7 @@ def _put(holder: Any, step: str, value: Any, *, new: bool | None) -> None:
     if isinstance(present, Table):
         _refill(present, value)
     elif isinstance(present, Text) and isinstance(value, str):
-        if str(present) != value:  # as an edit, so that edits in flight are transformed over it
+        if str(present) != value:  # applied as a splice, so that edits in flight are transformed against it
             present.splice(0, len(present), value)
     elif isinstance(holder, StateRoot):
         holder.set(step, wanted.from_json(value))
@@ -269,7 +270,7 @@ def _put(holder: Any, step: str, value: Any, *, new: bool | None) -> None:
 
 
 def _present(holder: Any, step: str) -> Node | None:
-    """The value that will be replaced, if it is mutable. A field of the document may have no value yet."""
+    """Return the value to be replaced if it is mutable, or else None. A top-level field may not be set yet."""
     if isinstance(holder, StateRoot) and not holder.is_set(step):
         return None
     found = _inside(holder, step)
@@ -297,7 +298,7 @@ def _put_row(table: Table[Any], step: str, value: Any, *, new: bool | None) -> N
 
 
 def _with_id(table: Table[Any], name: int, put: Callable[[], object]) -> None:
-    """Put a row of a Table without a key under an id that is not drawn."""
+    """Insert a row into a Table without a key, using the given id instead of a generated one."""
     journal = table._writing()
     assert journal is not None, "the table is the document's"
     drawing, journal.new_id = journal.new_id, lambda: name

@@ -1,13 +1,13 @@
-"""The patches that viewers get: JSON Patch (RFC 6902), with one operation of our own for texts.
+"""The format of the patches that viewers receive: JSON Patch (RFC 6902), extended with a splice operation for text.
 
-A view is an object {field: JSON}. In a patch
-- a list or OrderedSet is an array; elements are addressed by their index at the time of the operation;
-- a dict is an object by wire key, a Table an object by row name (key, or row id as 16 hexadecimal digits);
+A view is an object {field: JSON}. In a patch:
+- a list or OrderedSet is an array, whose elements are addressed by their index at the time of the operation;
+- a dict is an object keyed by wire key, and a Table is one keyed by row name (the key, or the row id as 16 hex digits);
 - a record is an object;
-- a Text is a string, changed by {"op": "splice", "path", "at", "delete", "insert"} in code points.
+- a Text is a string, changed by {"op": "splice", "path", "at", "delete", "insert"} with offsets in code points.
 
-Operations are applied in order. An `add` to an object comes behind all other members, unless it lists the `order` of all.
-`differences.py` and `trace.py` make patches; this module applies them.
+Operations are applied in order. An `add` to an object appends the member, unless it lists the `order` of all members.
+`differences.py` and `trace.py` build patches; this module applies them.
 """
 
 from __future__ import annotations
@@ -23,20 +23,22 @@ encode = msgspec.json.Encoder().encode
 
 
 def pointer(path: Iterable[str | int]) -> str:
-    """The JSON Pointer (RFC 6901) of a path."""
+    """Return the JSON Pointer (RFC 6901) of a path."""
     return "".join(f"/{str(step).replace('~', '~0').replace('/', '~1')}" for step in path)
 
 
 def steps_of(pointed: str) -> list[str]:
-    """The steps of a JSON Pointer. Raises ValueError."""
+    """Return the steps of a JSON Pointer. Raises ValueError."""
     if pointed and not pointed.startswith("/"):
         raise ValueError(f"{pointed!r} is not a JSON Pointer")
     return [step.replace("~1", "/").replace("~0", "~") for step in pointed.split("/")[1:]]
 
 
 def apply_patch(view: Any, patch: Patch) -> Any:
-    """The view after `patch`. The given view is not changed; parts that the patch does not reach are shared with it.
-    Raises ValueError when the patch does not fit the view."""
+    """Return the view after `patch`. Raises ValueError if the patch does not apply.
+
+    The given view is not modified; the result shares the parts that the patch does not touch.
+    """
     holder = {"": view}
     owned: dict[int, Any] = {id(holder): holder}
     for operation in patch:
@@ -75,7 +77,7 @@ def _apply(holder: Any, steps: list[str], operation: dict[str, Any], owned: dict
         for each in operation.get("order", ()):
             parent[each] = parent.pop(each)
     elif name == "replace":
-        parent[last]  # it must be there
+        parent[last]  # raises if the member does not exist
         parent[last] = operation["value"]
     else:
         raise TypeError(f"unknown operation {name!r}")
@@ -93,7 +95,7 @@ def _index(array: list[Any], step: str, append: bool) -> int:
 
 
 def same(one: Any, other: Any) -> bool:
-    """Whether two JSON values are the same: true is not 1, and 1 is not 1.0."""
+    """Return whether two JSON values are identical: true differs from 1, and 1 differs from 1.0."""
     if type(one) is not type(other):
         return False
     if isinstance(one, dict):

@@ -1,4 +1,4 @@
-"""`Pieces`: a piece table that follows which parts of a sequence survive its splices. It holds positions, never content."""
+"""`Pieces`: a piece table that tracks which parts of a sequence survive its splices. It holds positions, never content."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from itertools import accumulate, chain
 from typing import Final
 
 NEW: Final = -1
-"""The origin of what was inserted."""
+"""The origin of inserted elements."""
 BLOCK_MAX: Final = 128
-"""Pieces in one block. With blocks, many scattered splices do not take quadratic time."""
+"""The maximum number of pieces in a block. Blocks keep many scattered splices from taking quadratic time."""
 _ENDLESS: Final = 1 << 62
-"""The length of the original sequence, which is not known."""
+"""A placeholder for the length of the original sequence, which is unknown."""
 
 Run = tuple[int, int, int]
-"""Elements that have survived: (position before, position now, length)."""
+"""A run of surviving elements: (old position, current position, length)."""
 
 
 class Pieces:
-    """A sequence as pieces, each with its length and its origin: its position before the first splice, or NEW."""
+    """A piece table for one sequence. Each piece has a length and an origin: its position before the first splice, or NEW."""
 
     __slots__ = ("_lengths", "_origins", "_sums")
 
@@ -28,13 +28,13 @@ class Pieces:
         self._sums = [_ENDLESS]
 
     def origin(self, at: int) -> int:
-        """The origin of the element that is now at this position."""
+        """Return the origin of the element that is now at this position."""
         block, place, offset = self._find(at)
         origin = self._origins[block][place]
         return NEW if origin == NEW else origin + offset
 
     def delete(self, at: int, count: int) -> list[tuple[int, int]]:
-        """Delete elements. Returns their pieces in order, as (origin, length)."""
+        """Delete elements, and return their pieces in order as (origin, length)."""
         deleted = []
         while count:
             block, place, offset = self._find(at)
@@ -51,7 +51,7 @@ class Pieces:
 
     def insert(self, at: int, count: int) -> None:
         """Insert new elements."""
-        block, place, offset = self._find(max(at - 1, 0))  # in the piece that ends here, so that appends make no more pieces
+        block, place, offset = self._find(max(at - 1, 0))  # use the piece that ends here, so appends add no pieces
         offset += at > 0
         origin, length = self._origins[block][place], self._lengths[block][place]
         if origin == NEW:
@@ -61,7 +61,7 @@ class Pieces:
             self._replace(block, place, [(origin, offset), (NEW, count), (origin + offset, length - offset)])
 
     def runs(self, length: int) -> tuple[list[Run], int]:
-        """What has survived in a sequence that now has this length, in order; and the length that the sequence had."""
+        """Given the sequence's current length, return its surviving runs in order and its original length."""
         runs: list[Run] = []
         at = 0
         for origin, count in zip(chain(*self._origins), chain(*self._lengths), strict=True):
@@ -71,7 +71,7 @@ class Pieces:
         return runs, runs[-1][0] + runs[-1][2]
 
     def _find(self, at: int) -> tuple[int, int, int]:
-        """The block of an element, the place of its piece there, and its offset in the piece."""
+        """Return an element's block, the index of its piece in that block, and its offset in the piece."""
         starts = [0, *accumulate(self._sums)]
         block = bisect_right(starts, at) - 1
         starts = list(accumulate(self._lengths[block], initial=starts[block]))

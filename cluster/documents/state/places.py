@@ -1,17 +1,17 @@
-"""Where the mutable values of the state are while a command runs.
+"""Tracks the locations of the state's mutable values while a command runs.
 
-To authors they are ordinary objects. What is stored is the object itself, and not a copy. What was removed can be changed and
-stored again. For a while an object may even be in several places, as when two rows are swapped, or when a task is put into
-`done` first and taken out of `todo` then. But the state is a tree: when the command ends, each object has one place, or the
-command fails and names the line that stored it again.
+Authors see these values as ordinary objects: the state stores the object itself rather than a copy, and a removed object can be
+changed and stored again. An object may even have several locations temporarily, for example when two rows are swapped, or when
+a task is added to `done` before it is removed from `todo`. But the state is a tree: if an object still has several locations
+when the command ends, the command fails and reports the line that stored it again.
 
-`_parent` and `_slot` of a node are one of its places, or None. `Journal.shared` has the others. A write below a node is logged
-at each of its places, and nowhere if it has none, so the log leads to the same tree as the writes. The command pays for each
-place.
+A node's `_parent` and `_slot` hold one of its locations, or None, and `Journal.shared` holds the others. A write inside a node
+is logged once per location, and not at all if the node has none, so replaying the log produces the same tree. The command is
+charged for each location.
 
-Invariant: for each node that is physically in an attached container, one of the two tells so. Containers that are not in a
-document promise nothing: what they hold may live elsewhere. Under rules before 2, values are copied when they are stored, and
-what was removed cannot be written.
+Invariant: every node that is physically in an attached container has that location recorded in one of these two ways. Detached
+containers give no such guarantee: their contents may be stored elsewhere. In bundle format 1, values are copied when they are
+stored, and removed values cannot be written.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ if TYPE_CHECKING:
 
 
 WRITTEN_SHIFT: Final = 5
-"""Bytes that are written for one step, as a power of two."""
+"""The base-2 logarithm of the number of bytes that can be written for one step."""
 _WRITTEN_PER_STEP: Final = 1 << WRITTEN_SHIFT
 
 
 def charge_written(size: int) -> None:
-    """Pay for a value that is written. Code of format 1 does so for nothing."""
+    """Charge for writing a value of this size. Writes are free in bundle format 1."""
     if size >= _WRITTEN_PER_STEP and METER.semantics >= 2:
         charge(size >> WRITTEN_SHIFT)
 
 
 def depth_of(node: Node) -> int:
-    """How many nodes are above this one."""
+    """Return the number of the node's ancestors."""
     depth = 0
     while (parent := node._parent) is not None:
         depth += 1
@@ -51,7 +51,7 @@ def depth_of(node: Node) -> int:
 
 
 def taken(kind: StateType, value: Any, parent: Node) -> Any:
-    """Check a mutable value that will be stored below `parent`, and return what is stored. Raises TypeError or ValueError."""
+    """Validate a mutable value for storing under `parent`, and return the object to store. Raises TypeError or ValueError."""
     if METER.semantics < 2:
         return kind.admit(value, 0 if parent._moot_is_root else depth_of(parent) + 1)
     new = kind.take(value)
@@ -67,7 +67,7 @@ def taken(kind: StateType, value: Any, parent: Node) -> Any:
 
 
 def _check_below(value: Node, above: list[Node]) -> None:
-    """Raise ValueError when a value would contain itself, or be nested too deeply. above: the nodes that it will be below."""
+    """Raise ValueError if a value would contain itself or be nested too deeply. `above` lists its future ancestors."""
     check_depth(len(above) - above[-1]._moot_is_root)
     if any(node is value for node in above):
         raise ValueError(f"a {type(value).__name__} cannot contain itself")
@@ -80,9 +80,10 @@ def _check_below(value: Node, above: list[Node]) -> None:
 
 
 def place(value: Any, parent: Node, slot: Any, journal: Journal | None = None) -> None:
-    """Give a value the place at which the caller stores it. Only nodes need one.
+    """Record the location at which the caller stores a value. Only nodes have locations.
 
-    journal: of the running command, if `parent` belongs to a document. A free container leaves a value where it lives.
+    journal: the running command's journal, if `parent` is attached. A detached container does not take over a value that is
+    stored elsewhere.
     """
     if not isinstance(value, Node):
         return
@@ -104,7 +105,7 @@ def place(value: Any, parent: Node, slot: Any, journal: Journal | None = None) -
 
 
 def _place_below(value: Node, journal: Journal) -> None:
-    """Find the parts of a value that live elsewhere, or are in it twice: they have one more place now."""
+    """Record an extra location for each descendant that is also stored elsewhere, or occurs twice in the value."""
     seen: set[int] = set()
     for slot, part in value._moot_parts():
         if part._parent is not value or id(part) in seen:
@@ -116,7 +117,7 @@ def _place_below(value: Node, journal: Journal) -> None:
 
 
 def claim(value: Any, parent: Node, slot: Any, journal: Journal) -> None:
-    """Place a value whose parts may belong to a document that ends now."""
+    """Attach a value and all its descendants, which may still belong to a document that is being discarded."""
     if isinstance(value, Node):
         _return(value, parent, slot)
         value._date(journal)
@@ -125,7 +126,7 @@ def claim(value: Any, parent: Node, slot: Any, journal: Journal) -> None:
 
 
 def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> None:
-    """Take a value from the place at which the caller had stored it."""
+    """Remove the location at which the caller had stored a value."""
     if not isinstance(value, Node):
         return
     home, before = value._parent, value._slot
@@ -133,7 +134,7 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
     if journal is not None and journal.shared and (others := journal.places(value)):
         places = [(home, before), *others]
         gone = next((number for number, place in enumerate(places) if place[0] is parent and place[1] == slot), None)
-        if gone is None:  # a list has moved its elements since
+        if gone is None:  # a list has shifted its elements since
             gone = next((number for number, place in enumerate(places) if place[0] is parent), None)
         if gone is not None:
             del places[gone]
@@ -153,14 +154,12 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
 
 
 def _has_left(value: Node, parent: Node | None, slot: Any) -> bool:
-    """Whether a value is no longer at one of its places. A container that is in no document does not say so when it gives
-    something away.
-    """
+    """Return whether a recorded location is out of date. Detached containers do not report removals."""
     return parent is not None and parent._locate(value, slot) is None
 
 
 def tables_of(row: Node, journal: Journal) -> Sequence[tuple[Node, Any]]:
-    """The tables that hold a row, each with the row's name there."""
+    """Return the tables that hold a row, each with the row's name in that table."""
     if journal.shared:
         return [place for place in _places(row, journal) if place[0]._moot_is_table]
     table = row._parent
@@ -168,7 +167,7 @@ def tables_of(row: Node, journal: Journal) -> Sequence[tuple[Node, Any]]:
 
 
 def _return(value: Node, parent: Node | None, slot: Any) -> None:
-    """Put a value back to one of its places."""
+    """Set the primary location of a value."""
     set_parent(value, parent)
     set_slot(value, slot)
 
@@ -190,9 +189,10 @@ def log(
     plain: Any,
     old: Any,
 ) -> None:
-    """Log a write below a node. Its path begins at the node.
+    """Log a write inside a node. `path` is relative to the node.
 
-    added, removed: sizes of the values that come and go. What comes is copied into the log, and paid for.
+    added, removed: the sizes of the new and old values. The new value is copied into the log, and the command is charged for
+    it.
     """
     if journal.shared:
         log_all(journal, node, added, removed, [(operation, path, kind, plain, old)])
@@ -211,7 +211,7 @@ def log(
 
 
 def log_all(journal: Journal, node: Node, added: int, removed: int, writes: list[Write]) -> None:
-    """Log any number of writes below a node, at each of its places. See `log`."""
+    """Log any number of writes inside a node, once for each of its locations. See `log`."""
     if added >= _WRITTEN_PER_STEP:
         charge_written(added)
     if journal.shared:
@@ -226,7 +226,7 @@ def log_all(journal: Journal, node: Node, added: int, removed: int, writes: list
 
 
 def _only_path(node: Node) -> list[Path]:
-    """`_paths` while no value is shared. It costs no steps."""
+    """A fast path for `_paths` when no value is aliased. It costs no steps."""
     path: Any = ()
     while (parent := node._parent) is not None:
         if parent._moot_is_root:
@@ -239,7 +239,7 @@ def _only_path(node: Node) -> list[Path]:
 
 
 def _paths(node: Node, journal: Journal) -> list[Path]:
-    """All paths that lead to a node. They are several while it, or something above it, is in several places."""
+    """Return all paths to a node. There is more than one while the node or an ancestor has several locations."""
     if node._parent is None:
         return [()] if node._moot_is_root else []
     found: list[Path] = []
@@ -255,7 +255,7 @@ def _paths(node: Node, journal: Journal) -> list[Path]:
 
 
 def _places(node: Node, journal: Journal) -> list[tuple[Node, Any]]:
-    """The containers that hold a node, each with the slot in which it is."""
+    """Return the containers that hold a node, each with the node's slot."""
     found: list[tuple[Node, Any]] = []
     if node._parent is None:
         return found
@@ -269,7 +269,7 @@ def _places(node: Node, journal: Journal) -> list[tuple[Node, Any]]:
         held = times.pop(id(parent), 0)
         if held == 1:
             found += [(parent, slot)] if parent._locate(node, slot) is not None else []
-        elif held:  # more than once: its positions may have changed since
+        elif held:  # held more than once: the recorded positions may be out of date
             parts = parent._moot_parts()
             charge(len(parts))
             found += [(parent, at) for at, part in parts if part is node]
@@ -277,7 +277,7 @@ def _places(node: Node, journal: Journal) -> list[tuple[Node, Any]]:
 
 
 def settle(journal: Journal) -> None:
-    """Before a command commits: see that each value has one place, and knows it. Raises StoredTwice."""
+    """Before a commit, check that each value has at most one location, and record it on the value. Raises StoredTwice."""
     for shared in journal.shared.values():
         value = shared.value
         places = [(parent, slot) for parent, slot in _places(value, journal) if _paths(parent, journal)]

@@ -1,15 +1,15 @@
-"""`Record`: the author's own value classes, in state, as parameters and as results.
+"""`Record`: the base class of the author's mutable value classes, used in state, as parameters and as results.
 
     class Bid(Record):
         bidder: Principal
         cents: int = 0
 
-Records are made by position or keyword in declared order, compared by value, and checked whenever a field is set. So a
-record that exists can be stored. Inside the state their fields are tracked like everything else. `__post_init__` runs when
-the author's code makes a record, and not when one is read from a message or from the state.
+Records are constructed with positional or keyword arguments and compared by value. Every field assignment is validated, so any
+existing record can be stored. Inside the state, writes to their fields are tracked like all other writes. `__post_init__` runs
+when the author's code constructs a record, but not when one is decoded from a message or loaded from the state.
 
-Invariant: only declared fields can be set, and none can be deleted. Plain fields are ordinary instance attributes, because
-rows are read far more often than written.
+Invariant: only declared fields can be set, and no field can be deleted. Immutable fields are ordinary instance attributes,
+because rows are read far more often than they are written.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from cluster.documents.state.types import MembersType, Schema, StateType, expect
 Declaration = tuple[Any, FieldOptions, type]
 """(annotation, options, the class that resolves a string annotation)."""
 _REQUIRED: Final = FieldOptions(visibility="public")
-"""Of a field that is declared by its type alone."""
+"""The options of a field that is declared with only a type."""
 
 
 @dataclass_transform()
@@ -42,9 +42,9 @@ class Record(Node):
     _record_type: ClassVar[RecordType | None] = None
     _declared: ClassVar[dict[str, Declaration]] = {}
     _moot_unchanging: ClassVar[bool] = False
-    """Whether no code changes such a record once it is made (see deploy/immutable_records.py)."""
+    """Whether no code mutates these records after construction (see deploy/immutable_records.py)."""
     _moot_constant: ClassVar[frozenset[str]] = frozenset()
-    """The fields of which no code changes what they hold. Records may be made of one list, and have copies."""
+    """The fields whose values no code mutates. Several records may be built from the same list, and each gets a copy."""
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -52,7 +52,7 @@ class Record(Node):
         declared: dict[str, Declaration] = {}
         for base in reversed(cls.__mro__[1:]):
             if issubclass(base, Record):
-                # In a diamond, what a base only inherits must not replace what another base declares.
+                # With diamond inheritance, a field that one base only inherits must not override another base's declaration.
                 declared |= {name: each for name, each in base._declared.items() if each[2] is base or METER.semantics < 4}
         declared.update(_declarations(cls))
         cls._declared = declared
@@ -86,12 +86,12 @@ class Record(Node):
             self.__post_init__()  # type: ignore[attr-defined]
 
     def _moot_replace(self, /, **changes: Any) -> Any:
-        """dataclasses.replace."""
+        """Implement `dataclasses.replace`."""
         kind = type(self)
         record_type = kind._record_type
         if record_type is not None and record_type.is_simple and kind.__init__ is Record.__init__:
             fields = record_type.fields
-            if not changes or changes.keys() <= fields.keys():  # a call by position is much faster
+            if not changes or changes.keys() <= fields.keys():  # a positional call is much faster
                 return kind(*[changes[name] if name in changes else getattr(self, name) for name in fields])
         return kind(**{name: clone(getattr(self, name)) for name in self._declared if name not in changes}, **changes)
 
@@ -161,7 +161,7 @@ class Record(Node):
         return True
 
     def _moot_part_alike(self, journal: Journal) -> bool:
-        """What no code changes is copied. So is everything in code of format 2, whose commands did not fail for this."""
+        """Copy each duplicate child that no code mutates. Bundle format 2 copies all duplicates, because it allowed them."""
         twice = False
         for name, part in self._moot_parts():
             if part._slot == name or id(part) in journal.shared:
@@ -172,7 +172,8 @@ class Record(Node):
             with uncounted():
                 self.__dict__[name] = copied = part._clone()
             place(copied, self, name)
-            journal.undo.append((partial(self.__dict__.__setitem__, name, part),))  # it may have been in the state before
+            # the child may already have been in the state
+            journal.undo.append((partial(self.__dict__.__setitem__, name, part),))
         return twice
 
     def _moot_snapshot(self) -> dict[str, Any]:
@@ -199,8 +200,9 @@ class Record(Node):
 
 
 def repr_of_record(record: Record, repr_of_field: Callable[[str], str]) -> str:
-    """The text of a record. In a document of format 4, `...` stands for the fields that are not public, because no redaction
-    can find them in a string.
+    """Return the repr of a record.
+
+    In a document with bundle format 4, `...` replaces the non-public fields, because redaction cannot find them in a string.
     """
     names = list(record.__dict__)
     if METER.runs and METER.semantics >= 4:
@@ -211,7 +213,7 @@ def repr_of_record(record: Record, repr_of_field: Callable[[str], str]) -> str:
 
 
 def admit_field(record_type: RecordType, name: str, field_type: StateType, value: Any, record: Record) -> Any:
-    """What a field of a record keeps of a value; errors name the field."""
+    """Validate a value for a record's field and return the object to store. Errors include the field's name."""
     try:
         if field_type.leaf:
             return field_type.admit(value)
@@ -222,8 +224,9 @@ def admit_field(record_type: RecordType, name: str, field_type: StateType, value
 
 
 def write_field(record: Record, name: str, field_type: StateType, new: Any, journal: Journal) -> None:
-    """Set a field of an attached record to an admitted value. Nothing is written when the value is there already. Raises
-    ValueError for another key of a row.
+    """Set a field of an attached record to a validated value. An unchanged value is not written.
+
+    Raises ValueError if the write would change a row's key.
     """
     values = record.__dict__
     old = values[name]
@@ -232,7 +235,7 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
     tables = tables_of(record, journal)
     for table, _ in tables:
         if table._key_field == name:
-            if old == new:  # 1.50 for 1.5: the row keeps its key
+            if old == new:  # for example, 1.50 for 1.5: the row keeps its key
                 return
             raise ValueError(f"{name!r} is the key of this row: remove the row and put another")
     if not field_type.leaf:
@@ -250,7 +253,7 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
 
 
 def new_record(cls: type[Record]) -> Record:
-    """An empty free record, to be filled through its __dict__."""
+    """Return an empty, detached record for the caller to fill through its `__dict__`."""
     record = cls.__new__(cls)
     set_lifetime(record, None)
     set_parent(record, None)
@@ -259,7 +262,7 @@ def new_record(cls: type[Record]) -> Record:
 
 
 class _Part:
-    """Reads a field whose values are nodes. They get the lifetime of the record's own handle."""
+    """A descriptor for a record field that holds a node. Reading it passes the record's lifetime on to the node."""
 
     __slots__ = ("_name",)
 
@@ -281,18 +284,20 @@ class _Part:
 
 
 class RecordType(MembersType):
-    """A Record class.
+    """The state type of a Record class.
 
-    parts: the fields whose values are nodes. flat_parts: whether they hold nothing but immutable values.
-    is_simple: whether all fields are known, and none holds a node.
-    last_defaults: by a number of positional arguments, the defaults of the remaining fields, if they are all immutable.
-    finishes: whether the author wrote a `__post_init__`.
-    masked: the fields that a property or a method overrides, each with the class that has it.
-    narrowed: in code of formats 1 to 3, the visibility of fields that viewers must see less of than `options` says. Outcomes
-    of commands are replayed, so they keep to `options`.
-    to_convert: the fields whose plain form is not their value.
-    to_show: the fields whose JSON form is not their plain form.
-    sized: the fields whose size differs. size_of_rest: the size of a record without their values.
+    parts: the fields whose values are nodes.
+    flat_parts: whether those nodes contain only immutable values.
+    is_simple: whether all fields are resolved and none holds a node.
+    last_defaults: maps a number of positional arguments to the defaults of the remaining fields, if those are all immutable.
+    finishes: whether the author defined `__post_init__`.
+    masked: the fields that a property or a method overrides, each with the overriding class.
+    narrowed: for bundle formats 1 to 3, the fields whose visibility to viewers is stricter than `options` declares. Command
+    outcomes are replayed, so they still follow `options`.
+    to_convert: the fields whose plain form differs from their value.
+    to_show: the fields whose JSON form differs from their plain form.
+    sized: the variable-size fields.
+    size_of_rest: the size of a record without the values of the `sized` fields.
     """
 
     __slots__ = (
@@ -331,12 +336,12 @@ class RecordType(MembersType):
         self.size_of_rest = 0
 
     def visibility_of(self, name: str, *, viewing: bool) -> Any:
-        """Who sees a field: "public", "private" or a policy. viewing: in a read, and not in the outcome of a command."""
+        """Return a field's visibility: "public", "private" or a policy. `viewing` is true for reads, false for outcomes."""
         visibility = self.options[name].visibility
         return self.narrowed.get(name, visibility) if viewing else visibility
 
     def sort_fields(self) -> None:
-        """Note which fields need what, when all are known."""
+        """Precompute the field lists, once all fields are resolved."""
         self.to_convert = [each for each in self.fields.items() if not each[1].plain_is_value]
         self.to_show = [each for each in self.fields.items() if not each[1].plain_is_json]
         self.parts = tuple(name for name, field_type in self.fields.items() if not field_type.leaf)
@@ -354,7 +359,7 @@ class RecordType(MembersType):
         self.size_of_rest = 5 + sum(map(len, self.fields)) + sum(each.size(None) for each in fixed)
 
     def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
-        """Constructor arguments in declared order, with defaults. Raises TypeError as a call would."""
+        """Return the constructor arguments in declaration order, with defaults applied. Raises TypeError as a call would."""
         if len(args) > len(self.fields):
             raise TypeError(f"{self.name} has {len(self.fields)} fields, {len(args)} were given")
         given = dict(zip(self.fields, args, strict=False)) if args else {}
@@ -402,7 +407,7 @@ class RecordType(MembersType):
         return plain
 
     def from_plain(self, plain: Any) -> Record:
-        """Read a record, also one of an older version: fields that are gone are dropped, and new ones get their default."""
+        """Load a record, possibly from an older version: removed fields are dropped, and new fields get their default."""
         if type(plain) is not dict:
             raise expected(self.name, plain)
         record = new_record(self.record)
@@ -443,7 +448,7 @@ class RecordType(MembersType):
     def _property(self, name: str, definitions: dict[str, Schema]) -> Schema:
         schema = super()._property(name, definitions)
         visibility = self.options[name].visibility
-        if visibility != "public":  # absent from what a viewer is shown
+        if visibility != "public":  # may be omitted from views
             schema["visible"] = "private" if visibility == "private" else "by policy"
         return schema
 
@@ -455,14 +460,14 @@ class RecordType(MembersType):
 
 
 def record_type_of(cls: type[Record]) -> RecordType:
-    """The type of a Record class, resolved once. Raises TypeError for an annotation that cannot be stored."""
-    from cluster.documents.state.annotations import state_type  # imported late: annotations need all types, this one too
+    """Return the cached state type of a Record class. Raises TypeError for an annotation that cannot be stored."""
+    from cluster.documents.state.annotations import state_type  # avoids a cycle: annotations.py imports every type
 
     found = cls._record_type
     if found is not None:
         return found
     record_type = RecordType(cls)
-    cls._record_type = record_type  # stored before the fields are read: a record may contain itself
+    cls._record_type = record_type  # set before the fields are resolved: a record may contain itself
     try:
         for name, (annotation, options, owner) in cls._declared.items():
             try:
@@ -475,7 +480,7 @@ def record_type_of(cls: type[Record]) -> RecordType:
             if default is ABSENT and options is not _REQUIRED and hasattr(field_type, "empty") and METER.semantics >= 2:
                 empty = field_type.empty()
                 is_table = isinstance(empty, Node) and empty._moot_is_table and METER.semantics >= 4
-                default = () if is_table else field_type.to_json(empty)  # a table is not made from its JSON form
+                default = () if is_table else field_type.to_json(empty)  # a table cannot be built from its JSON form
             if default is not ABSENT:
                 record_type.defaults[name] = tuple(default) if type(default) is list and not field_type.leaf else default
         for name, default in record_type.defaults.items():
@@ -500,7 +505,7 @@ def record_type_of(cls: type[Record]) -> RecordType:
 
 
 def _declarations(cls: type[Record]) -> dict[str, Declaration]:
-    """What the body of one class declares, without class variables. Raises TypeError for a name that cannot be a field."""
+    """Return the fields that a class body declares, excluding class variables. Raises TypeError for an invalid name."""
     found: dict[str, Declaration] = {}
     for name, annotation in inspect.get_annotations(cls).items():
         text = annotation if isinstance(annotation, str) else repr(annotation)
@@ -512,7 +517,7 @@ def _declarations(cls: type[Record]) -> dict[str, Declaration]:
         given = FieldOptions(default=value, visibility="public") if value is not ABSENT else _REQUIRED
         options = value if isinstance(value, FieldOptions) else given
         found[name] = (annotation, options, cls)
-    typed = inspect.get_annotations(cls) if METER.semantics >= 4 else found  # deploy/privacy_check.py refuses a ClassVar
+    typed = inspect.get_annotations(cls) if METER.semantics >= 4 else found  # deploy/privacy_check.py rejects a ClassVar
     for name, value in vars(cls).items():
         if isinstance(value, FieldOptions) and name not in typed and METER.semantics >= 2:
             raise TypeError(f"{cls.__name__}.{name} has no type: write `{name}: TYPE = field...`")
@@ -523,7 +528,7 @@ class Event(Record):
     """The base class of events. Viewers receive an event under its class name."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        # An event is sent as it is. What it was made of may change afterwards, for the next one.
+        # An event is sent as constructed, so the author may later change its arguments to build the next event.
         before, METER.sends = METER.sends, True
         try:
             super().__init__(*args, **kwargs)

@@ -1,11 +1,12 @@
-"""Reads the state of old code as values of the new code's classes, for upgrade hooks.
+"""Loads the old state as instances of the new code's classes, for use by upgrade hooks.
 
-A hook compares and copies what it finds in `before`: `before.state == State.OPEN`, `self.levels["buy"] = before.bids`. Both
-need classes of the new code, and the old state was written with classes of the same names. So a record, a named tuple, a frozen
-class or an Enum is read as the new one, if that takes everything that the old one could hold.
+A hook compares and copies the values in `before`: `before.state == State.OPEN`, `self.levels["buy"] = before.bids`. Both
+operations need instances of the new classes, but the old state was written by old classes with the same names. A record, named
+tuple, frozen class or Enum is therefore loaded as the new class if that class can represent every old value.
 
-Invariant: a value of a new class fits it entirely. Where the new class has lost or changed something, values stay of the old
-class; so do records that a hook of their own converts, and keys of which the new class would make one.
+Invariant: an instance of a new class is fully valid for that class. A value keeps its old class if the new class removed or
+changed something, if it is a record that has its own conversion hook, or if it is a key that would collide with another key in
+the new class.
 """
 
 from __future__ import annotations
@@ -29,8 +30,9 @@ from cluster.documents.state.types import MembersType, OptionalType, StateType
 
 
 class _RenewedEnum(EnumType):
-    """An old Enum whose values are read as members of the new Enum of that name: those of the same name, and renamed ones by
-    their value. Those that are gone stay old members.
+    """The state type of an old Enum whose values are loaded as members of the new Enum with the same name.
+
+    Members are matched by name, and renamed members by value. Removed members remain members of the old Enum.
     """
 
     __slots__ = ()
@@ -58,7 +60,7 @@ class _RenewedEnum(EnumType):
 
 
 class _RenewedSet(OrderedSetType):
-    """An old set. Its values may be the same in the new code, as two names of one member of an Enum are: it keeps the first."""
+    """The state type of an old set whose values may become equal in the new code, as Enum aliases do. It keeps the first."""
 
     __slots__ = ()
 
@@ -67,9 +69,11 @@ class _RenewedSet(OrderedSetType):
 
 
 class Renewal:
-    """Finds the types with which the state of old code is read.
+    """A resolver for the state types with which an upgrade loads the old state.
 
-    classes: of the new code, by name. hooked: the records that hooks make from old ones. semantics: the rules of the new code.
+    classes: the new code's classes, by name.
+    hooked: the record classes that hooks build from old records.
+    semantics: the bundle format of the new code.
     """
 
     def __init__(self, classes: Mapping[str, type], hooked: Set[type[Record]], semantics: int) -> None:
@@ -79,25 +83,25 @@ class Renewal:
         self._made: dict[int, StateType] = {}  # by the id of the old type
 
     def fields(self, old: Mapping[str, FieldSpec]) -> dict[str, FieldSpec]:
-        """The fields of an old document, to be read with new classes."""
+        """Return the old document's field specs, adapted to load instances of the new classes."""
         return {name: self._field(spec) for name, spec in old.items()}
 
     def _field(self, spec: FieldSpec) -> FieldSpec:
         kind = self._renewed(spec.type)
         if spec.default is None or spec.name.startswith("-"):
             return replace(spec, type=kind)
-        return replace(spec, type=kind, default=None, has_default=False)  # it is of the old classes, and the dump has a value
+        return replace(spec, type=kind, default=None, has_default=False)  # the default has an old class; the dump has a value
 
     def _renewed(self, kind: StateType) -> StateType:
         if id(kind) not in self._made:
             new = self._new_type(kind)
-            self._made[id(kind)] = new or copy.copy(kind)  # stored before its parts: a record may contain itself
+            self._made[id(kind)] = new or copy.copy(kind)  # stored before its components: a record may contain itself
             if new is None:
                 self._renew_parts(kind, self._made[id(kind)])
         return self._made[id(kind)]
 
     def _new_type(self, old: StateType) -> StateType | None:
-        """The type of the new class of that name, if it fits, or one that reads the old values as new ones."""
+        """Return the type of the same-named new class if it is compatible, an adapter type, or None."""
         if isinstance(old, OrderedSetType):
             return _RenewedSet(self._renewed(old.item))
         cls = self._classes.get(old.name)
@@ -107,14 +111,14 @@ class Renewal:
             return None
         try:
             new = state_type(cls, owner=cls)
-        except (TypeError, ValueError):  # the new class is none that state can hold
+        except (TypeError, ValueError):  # the state cannot hold the new class
             return None
         return new if self._takes_all(old, new, set()) else None
 
     def _takes_all(self, old: StateType, new: StateType, compared: set[tuple[int, int]]) -> bool:
-        """Whether the new type reads all values of the old one, and has a place for everything in them.
+        """Return whether the new type can load every value of the old type without losing data.
 
-        compared: pairs that are being compared already.
+        compared: the pairs that are already being compared.
         """
         if isinstance(new, OptionalType):
             old, new = old.without_none, new.inner
@@ -159,7 +163,7 @@ class Renewal:
             copied.key = kind.key
 
     def _loses_keys(self, key: StateType) -> bool:
-        """Whether two old keys may be one new key. Code before format 3 finds only the last of their entries."""
+        """Return whether two old keys may collide as new keys. Before bundle format 3, only the last such entry is kept."""
         new = self._renewed(key)
         if isinstance(new, _RenewedEnum):
             return self._semantics >= 3 and len(set(new.members.values())) < len(new.members)

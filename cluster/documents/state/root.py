@@ -1,7 +1,7 @@
-"""`StateRoot`: the fields of one document.
+"""`StateRoot`: the root of one document's state tree.
 
-Invariant: every value below the root was admitted by the type of its field. `dump` is a function of the fields alone: equal
-states have equal bytes in every process and on every supported Python, and `load(dump())` gives an equal state.
+Invariant: every value in the tree was validated by the type of its field. `dump` depends only on the fields: equal states
+produce equal bytes in every process and on every supported Python, and `load(dump())` produces an equal state.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ _decode = msgspec.msgpack.Decoder().decode
 
 @dataclass(slots=True, frozen=True)
 class FieldSpec:
-    """One declared field.
+    """The resolved declaration of one document field.
 
     visibility: "private", "public" or the author's policy.
-    was: its name in the previous version.
-    window: which rows of a Table are shown.
-    add: the policy of clients that may add to a Tally by a message.
+    was: the field's name in the previous version.
+    window: the rows of a Table that viewers see.
+    add: the policy that decides which clients may add to a Tally with a message.
     """
 
     name: str
@@ -47,8 +47,10 @@ class FieldSpec:
 
 
 def field_spec(name: str, annotation: Any, value: Any = ABSENT, *, owner: type) -> FieldSpec:
-    """The FieldSpec of a declaration `name: annotation = value`, where value may be a FieldOptions, a default or ABSENT.
-    Containers without a default start empty. Raises TypeError or ValueError for a type or a default that cannot be stored."""
+    """Return the FieldSpec of a declaration `name: annotation = value`, where `value` is a FieldOptions, a default or ABSENT.
+
+    Containers without a default start empty. Raises TypeError or ValueError if the type or the default cannot be stored.
+    """
     options = value if isinstance(value, FieldOptions) else FieldOptions(default=value)
     try:
         found = state_type(annotation, owner=owner, key=options.key, index=options.index)
@@ -74,10 +76,10 @@ def field_spec(name: str, annotation: Any, value: Any = ABSENT, *, owner: type) 
 
 
 class StateRoot(Node):
-    """The fields of one document in memory.
+    """The in-memory fields of one document.
 
-    specs: by name, in declared order.
-    journal: this document's own. It also keeps the size.
+    specs: the field declarations by name, in declaration order.
+    journal: the document's journal, which also tracks the size of the state.
     """
 
     __slots__ = ("_journal", "_specs", "_values")
@@ -105,20 +107,22 @@ class StateRoot(Node):
         self._journal.size = sum(len(name) + self._specs[name].type.size(value) for name, value in values.items())
 
     def names(self) -> Iterator[str]:
-        """The declared names, in declared order."""
+        """Return the field names, in declaration order."""
         return iter(self._specs)
 
     def declared(self, name: str) -> FieldSpec | None:
-        """A declared field."""
+        """Return the declaration of a field, or None."""
         return self._specs.get(name)
 
     def type_of(self, name: str) -> StateType:
-        """The declared type of a field. Raises KeyError for one that is not declared."""
+        """Return the declared type of a field. Raises KeyError for an undeclared field."""
         return self._specs[name].type
 
     def get(self, name: str) -> Any:
-        """A field's value; containers and records live until the command ends. Raises AttributeError for a field that is not
-        declared or not yet set."""
+        """Return a field's value. Handles to containers and records are valid until the command ends.
+
+        Raises AttributeError if the field is undeclared or not yet set.
+        """
         try:
             value = self._values[name]
         except KeyError:
@@ -132,8 +136,10 @@ class StateRoot(Node):
         return value
 
     def set(self, name: str, value: Any) -> None:
-        """Set a field to a copy of `value`. Raises AttributeError, TypeError, ValueError, WriteInReadHandler or StaleHandle;
-        the state is unaffected then. Setting what is there already is no write."""
+        """Set a field. Assigning the current value is not a write.
+
+        Raises AttributeError, TypeError, ValueError, WriteInReadHandler or StaleHandle, and then leaves the state unchanged.
+        """
         try:
             field_type = self._specs[name].type
         except KeyError:
@@ -155,7 +161,7 @@ class StateRoot(Node):
             release(old, self, name, journal)
             place(new, self, name, journal)
             if isinstance(old, Node) and old._indexes is not None:
-                old._indexes.forget()  # they no longer follow the rows, and replicas differ in which they have built
+                old._indexes.forget()  # they would go stale, and replicas differ in which ones they have built
         size = 0
         if not field_type.fixed_size:
             size = field_type.size(new)
@@ -173,8 +179,9 @@ class StateRoot(Node):
         values[name] = new
 
     def take(self, name: str, value: Any) -> None:
-        """Put a free value of the right type into a field, without a copy. This is no tracked write, so it cannot be undone:
-        only for a document that is discarded when its command fails.
+        """Store a detached value of the right type in a field, without copying it.
+
+        The write is not tracked and cannot be undone, so use this only on a document that is discarded if its command fails.
         """
         journal, size = self._journal, self._specs[name].type.size
         journal.size += size(value) - size(self._values[name]) if name in self._values else size(value) + len(name)
@@ -182,35 +189,37 @@ class StateRoot(Node):
         self._values[name] = value
 
     def missing(self) -> list[str]:
-        """Fields without a default that have not been set. Hidden ones may stay so."""
+        """Return the unset fields that have no default. Hidden fields may remain unset."""
         return [name for name in self._specs if name not in self._values and name[0] != "-"]
 
     def size_bytes(self) -> int:
-        """About the size of `dump()`: kept with every write, and a function of the state alone."""
+        """Return the approximate size of `dump()`. It is updated on every write and depends only on the state."""
         return self._journal.size
 
     def to_json(self, name: str) -> Any:
-        """The JSON form of a field that is set."""
+        """Return the JSON form of a field that is set."""
         return self._specs[name].type.to_json(self._values[name])
 
     def raw(self, name: str) -> Any:
-        """A field's value without a handle, for code that only reads it. Raises KeyError for a field that is not set."""
+        """Return a field's value without creating a handle, for read-only use. Raises KeyError if the field is not set."""
         return self._values[name]
 
     def is_set(self, name: str) -> bool:
-        """Whether a field has a value."""
+        """Return whether a field has a value."""
         return name in self._values
 
     def dump(self) -> bytes:
-        """The state as canonical MessagePack: a map from field name to plain value, names sorted. Retained splices included."""
+        """Return the state, with retained splices, as canonical MessagePack: a sorted map from field name to plain value."""
         values = self._values
         return _encode({name: self._specs[name].type.to_plain(values[name]) for name in sorted(values)})
 
     def load(self, data: bytes, *, sources: Mapping[str, str] | None = None) -> None:
-        """Replace everything by what `dump` gave. Not while a command runs.
+        """Replace the state with the result of a `dump`. No command may be running.
 
-        sources: for the dump of another version, what carries over: new names to old ones. Every other field gets its default
-        or is left unset. Raises ValueError when data is not such a dump; the state is unaffected then.
+        sources: for a dump of another version, maps the new name of each field that carries over to its old name. Every other
+        field gets its default or stays unset.
+
+        Raises ValueError if `data` is not a valid dump, and then leaves the state unchanged.
         """
         assert not self._journal.active, "a command is running"
         try:

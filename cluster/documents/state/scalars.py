@@ -1,4 +1,4 @@
-"""Types of single immutable values: numbers, text, bytes, ids, times, principals, and members of an Enum or a Literal."""
+"""State types for immutable scalars: numbers, strings, bytes, ids, times, principals, and Enum or Literal members."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _decimals = decimal.Context(
     clamp=1,
     traps=[],
 )
-"""Has the decimals that may be stored, and no others."""
+"""A decimal context that represents exactly the decimals that can be stored."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 _MICROSECOND = timedelta(microseconds=1)
@@ -41,12 +41,13 @@ _DURATION = re.compile(r"(-?)P(?:(\d{1,9})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(
 _INTEGER = re.compile(r"-?(0|[1-9][0-9]{0,18})\Z", re.ASCII)
 _DECIMAL = re.compile(r"-?[0-9]{1,64}(\.[0-9]{1,64})?([eE][+-]?[0-9]{1,5})?\Z", re.ASCII)
 _WITH_ZEROS = re.compile(r"-?([0-9]{34}0|0\.0{31,33}[1-9][0-9]{0,33})\Z", re.ASCII)
-"""Names of keys that have more digits than a decimal: they have zeros where it has an exponent."""
+"""Matches wire keys with more digits than a decimal can have, because the exponent is written out as zeros."""
 
 
 class IntType(KeyType):
-    """Integers of 64 bits. In JSON a number within 2**53 - 1 either way, else its decimal digits as a string. Both forms
-    are read.
+    """The state type of 64-bit signed integers.
+
+    The JSON form is a number up to a magnitude of 2**53 - 1, and a string of decimal digits beyond that. Both are accepted.
     """
 
     __slots__ = ()
@@ -89,7 +90,7 @@ class IntType(KeyType):
 
 
 class FloatType(StateType):
-    """Finite floating-point numbers of 64 bits. Integers are accepted when they are exact."""
+    """The state type of finite 64-bit floats. It accepts integers up to a magnitude of 2**53, which convert exactly."""
 
     __slots__ = ()
     plain_is_value = True
@@ -113,7 +114,7 @@ class FloatType(StateType):
 
 
 class BoolType(StateType):
-    """True or False."""
+    """The state type of `bool`."""
 
     __slots__ = ()
     plain_is_value = True
@@ -133,7 +134,7 @@ class BoolType(StateType):
 
 
 class StrType(KeyType):
-    """Unicode text without lone surrogates."""
+    """The state type of `str`: Unicode text without lone surrogates."""
 
     __slots__ = ()
     plain_is_value = True
@@ -147,7 +148,7 @@ class StrType(KeyType):
         return self.from_json(value)
 
     def from_json(self, value: Any, depth: int = 0) -> str:
-        """Costs nothing: messages pay for their size, and replicas differ in when they load a document."""
+        """Validate a string without charging: messages are charged by size, and replicas load a document at different times."""
         if type(value) is not str:
             if not isinstance(value, str):
                 raise expected("str", value)
@@ -171,7 +172,7 @@ class StrType(KeyType):
 
 
 class BytesType(StateType):
-    """Bytes; base64 with padding in JSON."""
+    """The state type of `bytes`. Its JSON form is padded base64."""
 
     __slots__ = ()
     plain_is_value = True
@@ -210,8 +211,10 @@ class BytesType(StateType):
 
 
 class DecimalType(KeyType):
-    """Finite decimals of at most 34 digits (decimal128); a string in JSON. Trailing zeros are part of the value. But 1.0 and
-    1.00 are one key, whose name has none. Code of format 1 has no such keys.
+    """The state type of finite decimals with at most 34 digits (decimal128). Its JSON form is a string.
+
+    Trailing zeros are part of the value, but 1.0 and 1.00 are the same key, whose wire key has no trailing zeros. Bundle format
+    1 does not support decimal keys.
     """
 
     __slots__ = ()
@@ -260,7 +263,7 @@ class DecimalType(KeyType):
 
     @staticmethod
     def json_of_name(name: Any) -> Any:
-        """The JSON form of a key, from its name: "1E+34" for 1 and 34 zeros. What is no name stays as it is."""
+        """Convert a wire key to its JSON form, such as "1E+34" for a 1 and 34 zeros. Other values are returned unchanged."""
         return str(_decimals.normalize(decimal.Decimal(name))) if type(name) is str and _WITH_ZEROS.match(name) else name
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
@@ -271,7 +274,7 @@ class DecimalType(KeyType):
 
 
 class UuidType(KeyType):
-    """UUIDs; lower-case text in JSON. Code of format 1 has none as keys."""
+    """The state type of UUIDs. Its JSON form is a lower-case string. Bundle format 1 does not support UUID keys."""
 
     __slots__ = ()
     fixed_size = True
@@ -319,8 +322,9 @@ class UuidType(KeyType):
 
 
 class DatetimeType(KeyType):
-    """Points in time with a time zone. Kept in UTC and in whole milliseconds; finer parts are cut. In JSON RFC 3339, always
-    written as ...Z with milliseconds. Code of format 1 has none as keys.
+    """The state type of timezone-aware datetimes, which are stored in UTC and truncated to whole milliseconds.
+
+    The JSON form is RFC 3339, always written with milliseconds and Z. Bundle format 1 does not support datetime keys.
     """
 
     __slots__ = ()
@@ -384,7 +388,7 @@ class DatetimeType(KeyType):
 
 
 class DateType(KeyType):
-    """Days of the calendar: 2030-01-31."""
+    """The state type of calendar dates, written as 2030-01-31."""
 
     __slots__ = ()
     plain_is_json = True
@@ -421,8 +425,9 @@ class DateType(KeyType):
 
 
 class TimedeltaType(KeyType):
-    """Lengths of time, exact in microseconds within 64 bits. In JSON an ISO 8601 duration in seconds (PT90S, -PT0.5S). Code of
-    format 1 has none as keys.
+    """The state type of durations, which are stored as a 64-bit number of microseconds.
+
+    The JSON form is an ISO 8601 duration in seconds (PT90S, -PT0.5S). Bundle format 1 does not support timedelta keys.
     """
 
     __slots__ = ()
@@ -469,7 +474,7 @@ class TimedeltaType(KeyType):
 
 
 class PrincipalType(KeyType):
-    """Principals: `agent@authority` in the plain form and in JSON."""
+    """The state type of principals. Both the plain form and the JSON form are `agent@authority`."""
 
     __slots__ = ()
     plain_is_json = True
@@ -488,7 +493,7 @@ class PrincipalType(KeyType):
 
     @staticmethod
     def _check(text: str, agent: str, authority: str) -> None:
-        """As Principal.parse does, without the parts that plain ASCII does not need."""
+        """Validate like `Principal.parse`, with a fast path for printable ASCII."""
         if agent and authority and len(text) <= AGENT_BYTES_MAX and text.isascii() and text.isprintable():
             return
         try:
@@ -520,9 +525,10 @@ class PrincipalType(KeyType):
 
 
 class EnumType(KeyType):
-    """Members of one Enum. Stored are their values if all are str, or all are int, and otherwise their names.
+    """The state type of one Enum. Members are stored by value if the values are all str or all int, and otherwise by name.
 
-    of: the Enum. members: by what is stored.
+    of: the Enum class.
+    members: the members, keyed by their stored form.
     """
 
     __slots__ = ("_text", "by_name", "members", "of")
@@ -586,9 +592,9 @@ class EnumType(KeyType):
 
 
 class LiteralType(KeyType):
-    """One of the listed str, int or bool values. Texts may be keys, but not in code of format 1.
+    """The state type of a Literal of str, int or bool values. A Literal of strings can be a key, except in bundle format 1.
 
-    options: by type and value, because 1 equals True.
+    options: the allowed values, keyed by type and value because 1 equals True.
     """
 
     __slots__ = ("exact", "is_key", "options")

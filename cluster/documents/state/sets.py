@@ -1,6 +1,6 @@
-"""`OrderedSet`: a set in insertion order, which is the same on every replica.
+"""`OrderedSet`: a set that iterates in insertion order, which is the same on every replica.
 
-Python's own sets are refused where their order would show, because it differs between processes.
+Built-in sets are rejected wherever their order would be observable, because it differs between processes.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ T = TypeVar("T")
 
 
 def refuse_builtin_set(values: object) -> None:
-    """Raise TypeError for a set of Python, whose order differs between processes."""
+    """Raise TypeError for a built-in set, whose order differs between processes."""
     if isinstance(values, set | frozenset):
         raise TypeError("a set has no order that is the same everywhere: use OrderedSet, a list or sorted(...)")
 
 
 def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
-    """Values that are looked through now, or added or discarded one by one."""
+    """Charge for values that are about to be scanned or, with `changes`, added or discarded one at a time."""
     if not isinstance(values, Sized):
         return metered(values)
     charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
@@ -36,7 +36,7 @@ def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
 
 
 def _listed(values: Iterable[T]) -> list[T]:
-    """An operand of `|`, whose result charges for the values afterwards."""
+    """Collect an operand of `|`. Building the result charges for the values afterwards."""
     if not isinstance(values, Sized):
         return list(metered(values))
     check_affordable(2 * len(values) // ITEMS_PER_STEP)
@@ -49,7 +49,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
     __slots__ = ("_type",)
 
     def __init__(self, values: Iterable[T] = ()) -> None:
-        """A free set of any values; they are checked when it is stored. Raises TypeError for a builtin set."""
+        """Create a detached set. Its values are validated when it is stored. Raises TypeError for a built-in set."""
         refuse_builtin_set(values)
         self._start(dict.fromkeys(_paid(values)))
         self._type: OrderedSetType | None = None
@@ -200,8 +200,9 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
 
 
 class OrderedSetType(StateType):
-    """`OrderedSet[T]` of immutable values. In JSON an array in insertion order. Of equal values, such as 1.0 and 1.00, it keeps
-    the first. Code of format 1 has no sets of such values.
+    """The state type of `OrderedSet[T]`, where T is immutable. Its JSON form is an array in insertion order.
+
+    Of equal values such as 1.0 and 1.00, the set keeps the first. Bundle format 1 does not support sets of such types.
     """
 
     __slots__ = ("item",)
@@ -227,7 +228,7 @@ class OrderedSetType(StateType):
         return made
 
     def take(self, value: Any) -> OrderedSet[Any]:
-        if isinstance(value, OrderedSet) and value._type is None:  # the author made it
+        if isinstance(value, OrderedSet) and value._type is None:  # created by the author and not yet validated
             value._items = dict.fromkeys([self.item.admit(item) for item in value])
             value._type = self
         if (kept := kept_for(value, self)) is not None:
@@ -238,7 +239,7 @@ class OrderedSetType(StateType):
         return made
 
     def make(self, values: list[Any]) -> OrderedSet[Any]:
-        """A free set of admitted values."""
+        """Return a detached set of validated values."""
         charge_copied(2 * len(values))
         made: OrderedSet[Any] = OrderedSet()
         made._items = dict.fromkeys(values)
@@ -246,7 +247,7 @@ class OrderedSetType(StateType):
         return made
 
     def empty(self) -> OrderedSet[Any]:
-        """A free empty set."""
+        """Return an empty, detached set."""
         return self.make([])
 
     def to_plain(self, value: Any) -> list[Any]:

@@ -1,15 +1,15 @@
-"""Reads the values of clients' JSON in the spellings of other programs, and writes them in ours.
+"""Normalizes the alternative JSON encodings that clients use into Moot's canonical ones.
 
-`StateType.from_json` reads one spelling of each value. It runs on every replica, so what it takes and what its errors say can
-never change. Programs write the same values in other ways: JavaScript writes 1e16 as an integer, Python times with
-microseconds, browsers base64 without padding. The leader converts these before it logs a message.
+`StateType.from_json` accepts one encoding of each value. It runs on every replica, so neither the input that it accepts nor its
+error messages can ever change. Other programs encode the same values differently: JavaScript writes 1e16 as an integer, Python
+writes times with microseconds, and browsers write base64 without padding. The leader converts these before it logs a message.
 
-    2026-01-31 12:00:00.123456+0100    2026-01-31T11:00:00.123Z     finer fractions are cut
+    2026-01-31 12:00:00.123456+0100    2026-01-31T11:00:00.123Z     truncated to milliseconds
     -_8                                +/8=
     5.0, for an int                    5
-    12.5, for a Decimal                "12.5"                       of at most 15 digits, which no program rounds
+    12.5, for a Decimal                "12.5"                       at most 15 digits, which no program rounds
 
-Invariant: a value that could mean two things is not converted. The error says what is missing.
+Invariant: an ambiguous value is never converted. The error states what is missing.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ from cluster.documents.state.types import MembersType, OptionalType, StateType, 
 from cluster.errors import InvalidName
 
 FLOAT_DIGITS: Final = sys.float_info.dig
-"""Digits that every decimal number keeps as a float."""
+"""The number of decimal digits that a float always preserves."""
 _MOMENT: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)? ?(Z|[+-]\d\d(?::?\d\d)?)?\Z", re.ASCII)
 _FINE_FRACTION: Final = re.compile(r"(\.\d{6})\d+", re.ASCII)
 _DATETIME: Final = DatetimeType("datetime")
 
 
 def readable(kind: StateType | None, value: Any) -> Any:
-    """A client's JSON as `from_json` reads it: unchanged if it does so already. Raises what `respelled` raises."""
+    """Return a client's JSON in a form that `from_json` accepts, unchanged if possible. Raises the errors of `respelled`."""
     if kind is not None:
         try:
             kind.from_json(value)
@@ -63,7 +63,7 @@ def readable(kind: StateType | None, value: Any) -> Any:
 
 
 def read(kind: StateType, value: Any) -> Any:
-    """The value of a client's JSON, in any spelling. Raises TypeError, ValueError or InvalidName."""
+    """Decode a client's JSON in any supported encoding. Raises TypeError, ValueError or InvalidName."""
     try:
         return kind.from_json(value)
     except (TypeError, ValueError, InvalidName):
@@ -71,10 +71,11 @@ def read(kind: StateType, value: Any) -> Any:
 
 
 def respelled(kind: StateType | None, value: Any) -> Any:
-    """Decoded JSON with the values in the spelling of their types. What does not fit its type stays as it is.
+    """Convert decoded JSON to the canonical encoding of its type. A value that does not match its type is left unchanged.
 
-    kind: None for a value that nothing declares. Raises TypeError or ValueError for what Moot cannot keep, whatever its type:
-    texts that are not Unicode, and numbers that are not finite.
+    kind: the declared type, or None for an undeclared value.
+
+    Raises TypeError or ValueError for values that no type can store: invalid Unicode and non-finite numbers.
     """
     if isinstance(kind, OptionalType):
         kind = kind.inner
@@ -92,7 +93,7 @@ def respelled(kind: StateType | None, value: Any) -> Any:
 
 
 def item_type(kind: StateType | None, place: int) -> StateType | None:
-    """The type of a value of an array, or None if nothing declares it."""
+    """Return the type of an array element, or None if it is undeclared."""
     if isinstance(kind, FixedTupleType):
         return kind.items[place] if place < len(kind.items) else None
     return kind.item if isinstance(kind, ListType | TupleType | OrderedSetType) else None
@@ -138,7 +139,7 @@ def _text(value: str) -> str:
 
 
 def _base64(value: str) -> str:
-    """Also of the URL-safe alphabet, without padding, or in several lines."""
+    """Normalize base64 that may be URL-safe, unpadded or split across lines."""
     if value.startswith("data:"):
         raise ValueError('expected base64, not a data URL: send what follows "base64,"')
     digits = "".join(value.split()).rstrip("=").replace("-", "+").replace("_", "/")
@@ -166,7 +167,7 @@ def _duration(value: str) -> str:
 
 
 def _uuid(value: str) -> str:
-    """Also without hyphens, in braces, or as a URN."""
+    """Normalize a UUID that may be written without hyphens, in braces or as a URN."""
     text = value.strip().lower().removeprefix("urn:uuid:").removeprefix("{").removesuffix("}")
     return str(uuid.UUID(text)) if re.fullmatch("[0-9a-f]{32}", text) else text
 

@@ -1,15 +1,15 @@
-"""Splices and how an edit made at an earlier position is carried over later ones (operational transformation).
+"""Operational transformation of splices: rebases an edit made on an earlier version of a text onto later edits.
 
-Sun and Ellis, "Operational transformation in real-time group editors" (CSCW 1998), reduced to one total order: the document
-has already decided which edit came first, so only the later edit is transformed and convergence needs no inverse.
+This follows Sun and Ellis, "Operational transformation in real-time group editors" (CSCW 1998), reduced to a single total
+order: the document has already ordered the edits, so only the later edit is transformed and convergence needs no inverse.
 
-Rules, all in code points:
-- an insertion at the place of an earlier insertion goes after it;
-- a deletion takes what its author saw and nothing that others have inserted meanwhile, so it may fall apart into ranges;
-- what others have deleted already is not deleted again; an insertion into deleted text stays where that text was.
+The rules, with all offsets in code points:
+- an insertion at the same offset as an earlier insertion goes after it;
+- a deletion removes only the text that its author saw, never concurrent insertions, so it may split into several ranges;
+- text that was already deleted is not deleted again, and an insertion into deleted text stays where that text was.
 
-`rebase` carries a whole sequence of edits that one author made one after the other: each is transformed over the others'
-splices as they look after the author's earlier edits (the two-way transformation of Jupiter, Nichols et al., UIST 1995).
+`rebase` transforms a sequence of consecutive edits by one author. Each edit is transformed against the concurrent splices as
+they appear after the author's earlier edits (the two-way transformation of Jupiter, Nichols et al., UIST 1995).
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 Splice = tuple[int, int, int]
-"""(at, how many were deleted, how many were inserted)."""
+"""(offset, number of code points deleted, number inserted)."""
 
 
 @dataclass(slots=True)
 class Edit:
-    """An edit being transformed: where it inserts, and the ranges [start, end) it deletes: disjoint, ascending."""
+    """A text edit that is being transformed: an insertion point, and disjoint, ascending ranges [start, end) to delete."""
 
     point: int
     ranges: list[tuple[int, int]]
 
     def over(self, splice: Splice) -> None:
-        """Transform this edit over a splice that was applied before it."""
+        """Transform this edit against a splice that precedes it in the log."""
         at, deleted, inserted = splice
         if at <= self.point <= at + deleted:
             self.point = at + inserted
@@ -37,7 +37,7 @@ class Edit:
         self._carry_ranges(at, at + deleted, inserted - deleted)
 
     def under(self, splice: Splice) -> None:
-        """Transform this edit over a splice that the log has after it. An insertion at the same place stays in front."""
+        """Transform this edit against a splice that follows it in the log. On a tie, this edit's insertion goes first."""
         at, deleted, inserted = splice
         if at < self.point <= at + deleted:
             self.point = at + inserted
@@ -55,8 +55,10 @@ class Edit:
         self.ranges = carried
 
     def splices(self) -> list[tuple[int, int, bool]]:
-        """What to apply, in this order: (at, how many to delete, whether the text is inserted here). Last places come first,
-        so that no step moves a later one."""
+        """Return the splices to apply, in order, as (at, number to delete, whether the text is inserted here).
+
+        Higher offsets come first, so that no splice shifts a later one.
+        """
         assert all(start >= self.point for start, _ in self.ranges), "nothing in front of the insertion is deleted"
         steps = [(start, stop - start, start == self.point) for start, stop in reversed(self.ranges)]
         if not steps or not steps[-1][2]:
@@ -65,16 +67,16 @@ class Edit:
 
 
 def edit_of(splice: Splice) -> Edit:
-    """A splice as an edit that can be carried."""
+    """Convert a splice to an edit that can be transformed."""
     at, deleted, _ = splice
     return Edit(at, [(at, at + deleted)] if deleted else [])
 
 
 def rebase(own: list[Splice], others: list[Splice]) -> tuple[list[list[tuple[int, int, bool]]], list[Splice]]:
-    """Carry `own`, made one after the other, over `others`, which the log has before them; both start from the same text.
+    """Transform the consecutive splices `own` against `others`, which precede them in the log and start from the same text.
 
-    Returns what to apply for each of own after others (see Edit.splices), and others as they look after own: whoever has
-    applied own already gets to the same text by applying these.
+    Returns the splices to apply after `others` for each of `own` (see Edit.splices), and `others` transformed against `own`. A
+    client that has already applied `own` reaches the same text by applying the latter.
     """
     carried = []
     for splice in own:

@@ -1,14 +1,14 @@
-"""`Table`: records under stable names, in insertion order.
+"""`Table`: an insertion-ordered collection of records with stable row names.
 
     bids: Table[Bid] = field.visible(may_see, key="bidder", index=("cents",))
 
-The name of a row is its key field. Without `key=` it is a row id below 2**64, drawn from the command's seed. Ids tell
-nothing about rows that a viewer may not see; a running number would count them. In JSON a table is an object from row name
-to row, and a row id is 16 hexadecimal digits. Authors have it in this form too, so that pages can send what they were shown.
-(Under rules before 2 they have the number.) A whole view has the members in insertion order, but that is no part of the
-contract: a document that needs an order shows a field to sort by.
+A row's name is the value of its key field. Without `key=`, it is a row id below 2**64 that is generated from the command's
+seed. Unlike a sequence number, a random id reveals nothing about the rows that a viewer cannot see. In JSON, a table is an
+object from row name to row, and a row id is 16 hexadecimal digits. Authors see ids in the same form, so that clients can send
+back the ids from their views (in bundle format 1, authors see the number). A full view lists the rows in insertion order, but
+this is not guaranteed: a document that needs an order should expose a field to sort by.
 
-Invariant: the name of a row never changes, and the key field of a live row cannot be set to another value.
+Invariant: a row's name never changes, and the key field of a stored row cannot be set to a different value.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ INDEXED = "an immutable value such as a str, int, Decimal, datetime, tuple or En
 ROW_ID_MAX = 2**64 - 1
 ID_DRAWS_MAX = 64
 LOOKED_UP = 4
-"""Steps for one look into an index."""
+"""The steps charged for one index lookup."""
 INSTEAD: Final = {
     **dict.fromkeys(("append", "add", "insert"), "write put(row)"),
     **dict.fromkeys(("extend", "update"), "put the rows one by one: for row in rows: table.put(row)"),
@@ -55,12 +55,12 @@ INSTEAD: Final = {
     "copy": "write list(table)",
     "popitem": "write pop(name), or remove the row of latest()",
 }
-"""Methods of lists, dictionaries and sets that a table lacks, and what to write."""
+"""The list, dict and set methods that a table does not have, each with the suggested alternative."""
 _ROW_ID = re.compile(r"[0-9a-f]{16}\Z", re.ASCII)
 
 
 class RowIdType(KeyType):
-    """Row ids: 64 bits without sign, 16 hexadecimal digits on the wire (so that no client takes them for array positions)."""
+    """The state type of row ids: unsigned 64-bit integers, sent as 16 hex digits so that they never look like array indexes."""
 
     __slots__ = ()
 
@@ -93,7 +93,7 @@ class Table(Keyed, Generic[R]):
         for key, row in items.items():
             place(row, self, key)
 
-    # reading
+    # Reading
 
     def __iter__(self) -> Iterator[R]:
         self._check_live()
@@ -121,7 +121,7 @@ class Table(Keyed, Generic[R]):
         row = self._items.get(name)
         if row is None and (row := self._moot_named(name)[1]) is None:
             raise KeyError(name)
-        if (lifetime := self._lifetime) is not None and row._lifetime is not lifetime:  # `hand_out`, without its call
+        if (lifetime := self._lifetime) is not None and row._lifetime is not lifetime:  # `hand_out`, inlined
             set_lifetime(row, lifetime)
         return row  # type: ignore[no-any-return]
 
@@ -168,18 +168,18 @@ class Table(Keyed, Generic[R]):
         return shown  # type: ignore[return-value]  # it is here; a key has the type of its field
 
     def _moot_name_of(self, row: Record) -> Any:
-        """The name of a live row, or None when it is not in this table."""
+        """Return the name of a stored row, or None if it is not in this table."""
         if self._items.get(row._slot) is row:
             return row._slot
         if row._parent is None or row._parent is self:
             return None
         journal = None if self._lifetime is None else self._lifetime.journal
         if journal is not None and self._parent is not None and self._parent._moot_is_root and id(row) not in journal.shared:
-            return None  # it has one place
+            return None  # the row has only one location
         charge_visited(len(self._items))
-        return next((name for name, each in self._items.items() if each is row), None)  # it is elsewhere too
+        return next((name for name, each in self._items.items() if each is row), None)  # the row is also stored elsewhere
 
-    # queries
+    # Queries
 
     def where(self, **equals: Any) -> list[R]:
         """The rows whose fields equal these values.
@@ -243,7 +243,7 @@ class Table(Keyed, Generic[R]):
         return [hand_out(row, self._lifetime) for row in newest]
 
     def _moot_by_one_index(self, equals: dict[str, Any]) -> Collection[Any] | None:
-        """The names of the rows that have one value, in no order. None if that takes more than one look into an index."""
+        """Return the names of the matching rows, unordered, or None if a single index lookup cannot serve the query."""
         indexes, lifetime = self._indexes, self._lifetime
         if METER.semantics < 3 or len(equals) != 1 or indexes is None or lifetime is None:
             return None
@@ -259,7 +259,7 @@ class Table(Keyed, Generic[R]):
         return names
 
     def _moot_check_wanted(self, equals: dict[str, Any]) -> None:
-        """Raises TypeError for an undeclared field, and for a value that no row can have."""
+        """Raise TypeError if the query has an undeclared field or a value that no row can have."""
         self._check_live()
         for name in equals:
             if name not in self._type.row.fields:
@@ -270,7 +270,7 @@ class Table(Keyed, Generic[R]):
                 raise TypeError(f"{name} is a {kind.name}, and equals none of its values: name the member")
 
     def _matching(self, equals: dict[str, Any]) -> list[Any]:
-        """The rows that have these values, in insertion order, not handed out."""
+        """Return the matching rows in insertion order, without creating handles."""
         self._moot_check_wanted(equals)
         items = self._items
         names = self._indexed(equals)
@@ -287,9 +287,9 @@ class Table(Keyed, Generic[R]):
         return [row for row in candidates if all(row.__dict__[name] == value for name, value in wanted)]
 
     def _indexed(self, equals: dict[str, Any]) -> list[Any] | None:
-        """The fewest names that an index gives, in insertion order, or None when there is none."""
+        """Return the names from the most selective index, in insertion order, or None if no index applies."""
         indexes, lifetime = self._indexes, self._lifetime
-        if indexes is None or lifetime is None:  # indexes do not follow writes to a free table
+        if indexes is None or lifetime is None:  # indexes do not track writes to a detached table
             return None
         fewest: list[Any] | None = None
         for field in indexes.fields:
@@ -297,7 +297,7 @@ class Table(Keyed, Generic[R]):
                 continue
             try:
                 found = indexes.names(field, equals[field], self._items, lifetime.journal)
-            except TypeError:  # not hashable: nothing in the table equals it, and the scan says so at its usual cost
+            except TypeError:  # unhashable, so no row matches: fall back to a scan at its usual cost
                 return None
             names = list(found)
             if fewest is None or len(names) < len(fewest):
@@ -314,7 +314,7 @@ class Table(Keyed, Generic[R]):
     def __repr__(self) -> str:
         return f"Table({list(self._items.values())!r})"
 
-    # writing
+    # Writing
 
     def put(self, row: R) -> R:
         """Insert a row, or overwrite the row with the same key in place, and return it.
@@ -335,10 +335,10 @@ class Table(Keyed, Generic[R]):
                 self._overwrite(present, row, journal)
                 stored(row)
                 return present  # type: ignore[no-any-return]
-            self.remove(present)  # the row comes from another place of the state, and is to be one object
+            self.remove(present)  # the row comes from elsewhere in the state and must keep its identity
         is_loose = row_type.is_simple and row._parent is None and METER.semantics >= 2
         if is_loose and journal is not None and ((lifetime := row._lifetime) is None or lifetime is journal.lifetime):
-            new: Any = row  # what `taken` and `place` come to for such a row
+            new: Any = row  # `taken` and `place`, inlined for this case
             set_parent(row, self)
             if row._slot is not name:
                 set_slot(row, name)
@@ -371,7 +371,7 @@ class Table(Keyed, Generic[R]):
     def _overwrite(self, present: Any, row: R, journal: Journal | None) -> R:
         hand_out(present, self._lifetime)
         row_type, olds = self._type.row, present.__dict__
-        charge_checked(row_type.size(row))  # it is compared, also if nothing is written
+        charge_checked(row_type.size(row))  # the row is compared even if nothing is written
         news = row.__dict__
         if not row_type.is_simple:
             depth = depth_of(self) + 2
@@ -482,18 +482,21 @@ class Table(Keyed, Generic[R]):
         return self._type.name_type.step_of(slot)
 
     def _moot_named(self, name: Any) -> tuple[Any, Any]:
-        """The name and the row for a key, or for an id as views show it. Twice None if there is no such row."""
+        """Return (name, row) for a key or for an id in its view form, or (None, None) if there is no such row."""
         row = self._items.get(name)
         if row is None and self._key_field is None and METER.semantics >= 2 and isinstance(name, str) and _ROW_ID.match(name):
             name = int(name, 16)
             row = self._items.get(name)
         if row is not None and self._key_field is not None and METER.semantics >= 2:
-            name = row.__dict__[self._key_field]  # the key may be given as an equal value, as a Principal by its text
+            name = row.__dict__[self._key_field]  # the key may be an equal value, such as a Principal's string
         return (None, None) if row is None else (name, row)
 
 
 class _Lacking:
-    """A method of `INSTEAD`: reading it raises AttributeError. A `__getattr__` would slow down every attribute of a table."""
+    """A descriptor that raises AttributeError with a hint when an author accesses a Table method listed in `INSTEAD`.
+
+    A `__getattr__` would slow down every attribute access on a table.
+    """
 
     __slots__ = ("_name",)
 
@@ -513,9 +516,9 @@ for _name in INSTEAD:
 
 
 def _write_below_free(row: Record, name: str, field_type: StateType, new: Any) -> None:
-    """Set a field of a row of a free table. The row may live in a document: `self.jobs = [*self.jobs, job]`.
+    """Set a field of a row in a detached table. The row may also be stored in a document: `self.jobs = [*self.jobs, job]`.
 
-    Then the write can be undone. It is not logged or paid for, because the table is, with all its rows, when it is stored.
+    In that case the write is undoable. It is neither logged nor charged, because storing the table logs and charges all rows.
     """
     lifetime = row._moot_reached()
     journal = None if lifetime is None else lifetime.journal
@@ -530,9 +533,11 @@ def _write_below_free(row: Record, name: str, field_type: StateType, new: Any) -
 
 
 class TableType(StateType):
-    """`Table[R]`. key_field: the field that names rows, None for row ids. name_type: the type of row names.
+    """The state type of `Table[R]`.
 
-    index: the fields that have an index.
+    key_field: the field that names the rows, or None if they have row ids.
+    name_type: the type of the row names.
+    index: the indexed fields.
     """
 
     __slots__ = ("index", "key_field", "name_type", "row")
@@ -559,7 +564,7 @@ class TableType(StateType):
             self.name_type = as_key(found, f"{self.name}: the key {key_field!r} is one of")
 
     def admit(self, value: Any, depth: int = 0) -> Table[Any]:
-        """Accepts an empty table, or the rows of a keyed table. Row ids come from `put`."""
+        """Accept an empty table, or the rows of a keyed table. Only `put` assigns row ids."""
         return self._made([self.row.admit(row) for row in self._rows_of(value)])
 
     def take(self, value: Any) -> Table[Any]:
@@ -588,15 +593,15 @@ class TableType(StateType):
         return made
 
     def empty(self) -> Table[Any]:
-        """A free table without rows."""
+        """Return an empty, detached table."""
         return Table(self, {})
 
     def hides_key(self, *, viewing: bool) -> bool:
-        """Whether the names of the rows are the values of a field that is not public. See `RecordType.visibility_of`."""
+        """Return whether the row names are the values of a non-public field. See `RecordType.visibility_of`."""
         return self.key_field is not None and self.row.visibility_of(self.key_field, viewing=viewing) != "public"
 
     def key_of(self, wire: str) -> Any:
-        """The name of a row, from its name in JSON. Raises TypeError, ValueError or InvalidName."""
+        """Convert a row name from its JSON form. Raises TypeError, ValueError or InvalidName."""
         return int(wire, 16) if self.key_field is None else self.name_type.from_wire_key(wire)
 
     def to_plain(self, value: Any) -> dict[Any, Any]:
@@ -625,7 +630,7 @@ class TableType(StateType):
 
 
 class SentTableType(DictType):
-    """`Table[R]` as the type of a result: the rows of any table, by the names that views show."""
+    """The state type of `Table[R]` as a handler's result: the rows of any table, keyed by the names that views show."""
 
     __slots__ = ()
 
@@ -645,7 +650,7 @@ class SentTableType(DictType):
 
 
 class ViewedTableType(SentTableType):
-    """`Table[R]` as the result of a read. It takes no table whose row names are the values of a hidden field."""
+    """The state type of `Table[R]` as the result of a read. It rejects a table whose key field is not public."""
 
     __slots__ = ()
 
@@ -656,8 +661,10 @@ class ViewedTableType(SentTableType):
 
 
 def unsendable(kind: StateType, *, by_default: bool = True) -> str:
-    """Why no value of a type can be sent, and what to write instead: each has a Table, which is neither read from JSON nor
-    copied. Empty if some can, as an empty `list[Box]`. by_default: a field counts also if it may be left out.
+    """Explain why no value of a type can be sent, with a suggested fix, or return "" if some value can.
+
+    A type cannot be sent if every value contains a Table, which can be neither decoded from JSON nor copied. A `list[Box]` can
+    always be sent empty. With `by_default`, fields that have a default count too.
     """
     if isinstance(kind, TableType):
         return f"{kind.name} cannot be sent; take a list[{kind.row.name}]"

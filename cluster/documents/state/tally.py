@@ -1,13 +1,12 @@
-"""`Tally`: a number that many clients add to.
+"""`Tally`: a counter that many clients increment.
 
     likes: Tally = field.public(add=anyone)
 
-Additions commute, so nobody has to read before writing. With `add=policy` the field is also a channel of the same name.
-Clients that the policy admits add to it without a handler: `send("likes", {"by": 3})`. The answer is the value afterwards if
-the field is public, and else null.
+Additions commute, so clients do not need to read before they write. With `add=policy`, the field is also a channel with the
+same name, through which the clients that the policy allows can add without a handler: `send("likes", {"by": 3})`. The response
+is the new value if the field is public, and otherwise null.
 
-Invariant: the value is the sum of everything that was added since `construct`. An addition that would leave 64 bits is
-refused.
+Invariant: the value is the sum of all additions since `construct`. An addition that would overflow 64 bits is rejected.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from cluster.documents.state.scalars import INT_MAX, INT_MIN, IntType
 from cluster.documents.state.types import Schema, StateType, expected, of_another_document
 
 ADDED_MAX = 2**31 - 1
-"""Most that one message may add to a Tally."""
+"""The largest amount that one message may add to a Tally."""
 
 _INTEGER = IntType("int")
 
@@ -33,7 +32,7 @@ class Tally(Node):
     __slots__ = ("_value",)
 
     def __init__(self, value: int = 0) -> None:
-        """A free tally. Raises TypeError or ValueError."""
+        """Create a detached tally. Raises TypeError or ValueError."""
         self._lifetime = None
         self._parent = None
         self._slot = None
@@ -123,7 +122,7 @@ class Tally(Node):
 
 
 class TallyType(StateType):
-    """`Tally`. A number in the plain form and, as every int, in JSON."""
+    """The state type of `Tally`. Its plain and JSON forms are those of an int."""
 
     __slots__ = ()
 
@@ -140,7 +139,7 @@ class TallyType(StateType):
         return Tally(value)
 
     def empty(self) -> Tally:
-        """A free tally of nothing."""
+        """Return a detached tally with the value 0."""
         return Tally()
 
     def take(self, value: Any) -> Tally:
@@ -163,7 +162,7 @@ class TallyType(StateType):
 
 
 class AddedType(IntType):
-    """The amount that one message adds."""
+    """The state type of the amount that one message adds to a Tally."""
 
     __slots__ = ()
 

@@ -1,17 +1,17 @@
-"""`Text`: a string that several people edit at once.
+"""`Text`: a string that several users edit concurrently.
 
     self.body.splice(at, delete, insert, base=position_the_client_saw)
 
-Each splice is retained as (document index, at, deleted, inserted) until there are too many. An edit may give the document
-index at which it was made (`base`). It is then transformed over the splices after that index. Without `base` the offsets
-refer to the present text. A client has one edit of a text in flight and merges everything that is typed meanwhile into the
-next one, because its own edits in flight cannot be told apart from those of others.
+The most recent splices are retained as (document index, at, deleted, inserted). An edit may specify the document index at which
+it was made (`base`), and is then transformed against the splices after that index. Without `base`, the offsets refer to the
+current text. A client keeps one edit per text in flight and merges further input into the next edit, because the document
+cannot distinguish the client's own in-flight edits from those of other clients.
 
-The characters are kept in chunks, so a splice costs the same in a page and in a book. A cursor remembers the place of the
-last splice, because the next one is usually near.
+The characters are stored in chunks, so the cost of a splice does not depend on the length of the text. A cursor caches the
+location of the last splice, because the next one is usually nearby.
 
-Invariant: the joined chunks are the text. No chunk is longer than CHUNK_MAX, and none is empty unless it is the only one.
-`_floor` is the earliest document index at which an edit may have been made. Offsets are code points.
+Invariant: the text is the concatenation of the chunks. No chunk is longer than CHUNK_MAX, and none is empty unless it is the
+only one. `_floor` is the earliest document index that an edit can use as its base. Offsets are in code points.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ CHUNK_MAX = 8192
 CHUNK_SIZE = 4096
 CHUNK_MIN = 512
 CHARGE_SHIFT = 6
-"""Code points for one step, as a power of two."""
+"""The base-2 logarithm of the number of code points that cost one step."""
 PAIR_CHARGE = 4
-"""Steps for transforming one splice of an edit over one retained splice."""
+"""The steps charged for transforming one splice of an edit against one retained splice."""
 SPLICE_SIZE = 16
-"""Approximate bytes of one retained splice."""
+"""The approximate size of one retained splice, in bytes."""
 SAVED_AFTER = 256
-"""The undo entries of a command from which on a text is saved as a whole: that costs as much as undoing a few splices."""
+"""The number of undo entries after which a command saves a text whole, which costs as much as undoing a few splices."""
 
 Retained = tuple[int, int, int, int]
 """(document index, at, deleted, inserted)."""
@@ -51,7 +51,7 @@ class Text(Node):
     __slots__ = ("_chunks", "_cursor", "_cursor_start", "_floor", "_joined", "_length", "_retained")
 
     def __init__(self, text: str = "") -> None:
-        """A free text. Raises TypeError or ValueError (a lone surrogate)."""
+        """Create a detached text. Raises TypeError, or ValueError for a lone surrogate."""
         _check(text)
         self._lifetime = None
         self._charge(len(text) >> CHARGE_SHIFT)
@@ -68,17 +68,17 @@ class Text(Node):
         self._cursor = 0
         self._cursor_start = 0
 
-    # reading
+    # Reading
 
     def __str__(self) -> str:
         self._check_live()
-        self._charge(self._length >> CHARGE_SHIFT)  # charged even if it is joined already, because replicas differ in that
+        self._charge(self._length >> CHARGE_SHIFT)  # charged even if cached, because replicas' caches differ
         return self._content()
 
     def _charge(self, amount: int) -> None:
         if self._lifetime is not None and self._lifetime.journal is not None:
             super()._charge(amount)
-        elif METER.semantics >= 2:  # it is free, or reached through a node above it
+        elif METER.semantics >= 2:  # detached, or reached through an ancestor
             charge(amount)
 
     def _content(self) -> str:
@@ -109,7 +109,7 @@ class Text(Node):
     def __repr__(self) -> str:
         return f"Text({str(self)!r})"
 
-    # writing
+    # Writing
 
     def splice(self, at: int, delete: int = 0, insert: str = "", *, base: int | None = None) -> int:
         """Replace `delete` code points at `at` with `insert`, and return the resulting offset. Offsets refer to the text at
@@ -148,7 +148,7 @@ class Text(Node):
         if journal is None:
             raise StaleHandle("only a text in a document has earlier positions")
         later, length = self._later(base, journal)
-        if not later and METER.semantics >= 4:  # otherwise the pairs pay for the splices
+        if not later and METER.semantics >= 4:  # otherwise the charge per pair covers the splices
             charge(PAIR_CHARGE * len(own))
         for at, delete, insert in own:
             _check_offsets(at, delete)
@@ -178,7 +178,7 @@ class Text(Node):
         return self._floor
 
     def _later(self, base: int, journal: Journal) -> tuple[list[Splice], int]:
-        """The splices after index `base`, in order, and the length of the text at `base`."""
+        """Return the splices after index `base`, in order, and the length of the text at `base`."""
         if type(base) is not int:
             raise expected("a document index", base)
         if base > journal.index:
@@ -227,7 +227,7 @@ class Text(Node):
             journal.undo.append((self._undo_write, at, inserted, deleted, evicted, floor))
 
     def _moot_save(self, journal: Journal) -> bool:
-        """Have a rollback restore the text as it is now, instead of undoing each further splice. Returns True."""
+        """Make a rollback restore the current text instead of undoing each further splice. Returns True."""
         journal.saved.add(id(self))
         journal.undo.append((self._moot_restore, self._chunks.copy(), self._length, self._retained.copy(), self._floor))
         return True
@@ -243,10 +243,10 @@ class Text(Node):
         self._retained.pop()
         self._floor = floor
 
-    # the characters
+    # Chunk storage
 
     def _moot_between(self, start: int, stop: int) -> str:
-        """Some characters. It does not join the chunks, and costs no steps."""
+        """Return a substring without joining the chunks. Costs no steps."""
         index, offset = self._cursor, start - self._cursor_start
         if not 0 <= offset <= len(self._chunks[index]):
             index, begin = self._seek(start)
@@ -263,7 +263,7 @@ class Text(Node):
         return "".join(parts)
 
     def _replace(self, at: int, delete: int, insert: str) -> None:
-        """Change the characters and nothing else."""
+        """Replace characters in the chunks, without journaling or retaining the splice."""
         self._joined = None
         self._length += len(insert) - delete
         chunks = self._chunks
@@ -292,7 +292,7 @@ class Text(Node):
         self._place(first, last + 1, chunk[:offset] + insert + tail)
 
     def _place(self, first: int, end: int, text: str) -> None:
-        """Put `text` in place of the chunks [first, end), joined with a neighbour when it is short."""
+        """Replace the chunks [first, end) with `text`, which is merged with a neighbor if it is short."""
         chunks = self._chunks
         if len(text) < CHUNK_MIN:
             if end < len(chunks) and len(text) + len(chunks[end]) <= CHUNK_MAX:
@@ -307,7 +307,7 @@ class Text(Node):
         chunks[first:end] = _split(text)
 
     def _seek(self, at: int) -> tuple[int, int]:
-        """The chunk that contains offset `at`, or ends there, and where it starts."""
+        """Return the index and start offset of the chunk that contains offset `at` or ends there."""
         chunks = self._chunks
         index, start = self._cursor, self._cursor_start
         if at < start:
@@ -324,10 +324,10 @@ class Text(Node):
         return index, start
 
     def _moot_is_new(self) -> bool:
-        return False  # it has to be dated
+        return False  # so that `_date` is called
 
     def _date(self, journal: Journal) -> None:
-        """Edits that were made before belong to what was here then."""
+        """Reject earlier bases from now on: edits with such a base were made on the previous value at this location."""
         journal.undo.append((self._moot_undo_date, self._floor))
         self._floor = journal.index
 
@@ -362,7 +362,10 @@ def _split(text: str) -> list[str]:
 
 
 class TextType(StateType):
-    """`Text`. A str in JSON; its plain form carries the retained splices: [text, floor, [index, at, deleted, inserted]...]."""
+    """The state type of `Text`.
+
+    The JSON form is a string; the plain form is [text, floor, [index, at, deleted, inserted]...].
+    """
 
     __slots__ = ()
 
@@ -378,7 +381,7 @@ class TextType(StateType):
         return value if isinstance(value, Text) and not of_another_document(value) else self.admit(value)
 
     def empty(self) -> Text:
-        """A free empty text."""
+        """Return an empty, detached text."""
         return Text()
 
     def to_plain(self, value: Any) -> list[Any]:
@@ -389,7 +392,7 @@ class TextType(StateType):
             raise expected("a text with its splices", plain)
         text = Text()
         _check(plain[0], loaded=True)
-        text._fill(plain[0])  # not charged, because replicas differ in when they load a document
+        text._fill(plain[0])  # not charged, because replicas load a document at different times
         text._floor = plain[1]
         for retained in plain[2]:
             if type(retained) is not list or len(retained) != 4 or not all(type(part) is int for part in retained):

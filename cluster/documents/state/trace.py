@@ -1,12 +1,12 @@
-"""`Trace`: computes the patch of a field from its committed states, at the cost of what was written.
+"""`Trace`: computes the patch between two committed states of a field, in time proportional to the writes.
 
-The writes of the journal say where to look, and what was there before the first of them. The values that they wrote are not
-used: new values come from the state. So a patch is what `differences.diff_at` gives for the field before and after, however
-the handlers got from one to the other.
+The journaled writes identify the paths that changed and their original values. The written values are not used: new values come
+from the state. A patch therefore equals the result of `differences.diff_at` on the old and new field, regardless of how the
+handlers made the change.
 
-There is one exception, because an editor has to recognise its own edit, and to transform those of others as the document does.
-A command that changes a text by one call with a `base`, and by nothing else, relays an editor's edit. A viewer who could see
-the text at every position in between gets the splices of such a command as they were applied.
+There is one exception, because an editor must recognize its own edit and transform other users' edits exactly as the document
+does. If a command changes a text only through one call with a `base`, it is relaying an editor's edit. A viewer who could see
+the text at every intermediate position receives that command's splices exactly as they were applied.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from cluster.documents.state.text import TextType
 from cluster.documents.state.types import KeyType, StateType
 
 _KEPT: Final = object()
-"""The place still has the value that it had, though parts of that may have changed."""
+"""The value was not replaced, although parts of it may have changed."""
 _ABSENT: Final = object()
-"""The place did not exist."""
+"""The value did not exist originally."""
 STRETCHES_MAX: Final = 32
-"""If edits and other commands alternate more often in one patch, a text changes by its difference: each costs a pass."""
+"""If edits and other commands alternate more often than this in one patch, the text is diffed: each group costs a pass."""
 
 Slice = Callable[[int, int], Any]
 
 
 def trace_of(changes: list[Changes], field: str) -> Trace:
-    """The trace of one field."""
+    """Return the trace of one field."""
     trace = Trace()
     for command, change in enumerate(changes):
         for write in change.operations:
@@ -51,13 +51,13 @@ def trace_of(changes: list[Changes], field: str) -> Trace:
 
 
 class Trace:
-    """Where a value was written, and what was there at first.
+    """A tree of the paths that were written inside one value, with the original contents of each.
 
-    old: a snapshot of the value when it was first replaced or removed, _KEPT or _ABSENT. Later writes are of no interest.
-    parts: the traces of members by name, or of elements by their position at first.
-    removed: the sequence numbers of the keys that were there at first and were removed, even if they are back.
-    pieces: of an array or a text whose elements have moved.
-    splices: of a text, each with the number of its command.
+    old: a snapshot from when the value was first replaced or removed, or _KEPT or _ABSENT. Later writes are ignored.
+    parts: the traces of members by name, or of elements by original position.
+    removed: the sequence numbers of the original keys that were removed, even if they were added again.
+    pieces: the piece table of an array or a text whose elements have moved.
+    splices: the splices of a text, each with the number of its command.
     """
 
     __slots__ = ("_restored", "old", "parts", "pieces", "removed", "splices")
@@ -71,7 +71,7 @@ class Trace:
         self._restored: Any = _ABSENT
 
     def follow(self, write: Write, command: int) -> None:
-        """Note the next write of the field whose trace this is."""
+        """Record the next write to the traced field."""
         operation, path, _, _, old = write
         trace = self
         for depth, step in enumerate(path[1:], 2):
@@ -96,7 +96,7 @@ class Trace:
             trace.old = _ABSENT if operation == ADD else old
 
     def _origin(self, at: int, operation: int | None) -> int:
-        """The position at first of the element that a write reaches, or NEW. operation: if it adds or removes the element."""
+        """Return the original position of the written element, or NEW. `operation` is set if the write adds or removes it."""
         if operation is None:
             return at if self.pieces is None else self.pieces.origin(at)
         self.pieces = self.pieces or Pieces()
@@ -108,7 +108,7 @@ class Trace:
     # Patches
 
     def patch(self, path: Path, kind: StateType, value: Any, *, edits: bool) -> Patch:
-        """The patch to the present value. edits: whether the viewer could see the value at every position in between."""
+        """Return the patch to the current value. `edits`: whether the viewer could see it at every intermediate position."""
         if self.old is _ABSENT:
             return [{"op": "add", "path": pointer(path), "value": kind.to_json(value)}]
         if self.old is not _KEPT:
@@ -130,7 +130,7 @@ class Trace:
         return self._patch_array(path, part_type(kind, ""), value._items, edits)
 
     def row_patch(self, path: Path, kind: TableType, name: str, row: Any, *, edits: bool) -> Patch:
-        """The patch of a row that this table had at first and has now."""
+        """Return the patch of a row that is in both the original and the current table."""
         if self.old is not _KEPT:
             return diff_at(path, self._before(kind, None)[name], kind.row.to_json(row), kind.row)
         return self.parts[name].patch(path, kind.row, row, edits=edits) if name in self.parts else []
@@ -178,7 +178,7 @@ class Trace:
         return array_patch(path, arrays.hunks(), len(items), values, inner)
 
     def _patch_text(self, path: Path, now: Slice, length: int, edits: bool) -> Patch:
-        """The edits as they are, and the difference that each stretch of other commands has made."""
+        """Return relayed edits unchanged, and a diff for each group of other commands between them."""
         commands = [[write for _, write in writes] for _, writes in groupby(self.splices, itemgetter(0))]
         stretches = [(is_edit, list(chain(*stretch))) for is_edit, stretch in groupby(commands, _is_edit)]
         if not edits or len(stretches) > STRETCHES_MAX:
@@ -194,10 +194,13 @@ class Trace:
                 patch += text_patch(path, _texts(writes, now, length))
         return patch
 
-    # What was there at first
+    # Reconstructing the original value
 
     def _before(self, kind: StateType, later: Any) -> Any:
-        """The JSON form of the value at first. later: its snapshot after the writes, unless the trace has its own."""
+        """Return the JSON form of the original value.
+
+        `later` is its snapshot after the writes, unless the trace has its own.
+        """
         if self._restored is _ABSENT:
             self._restored = self._restore(kind, later if self.old is _KEPT else self.old)
         return self._restored
@@ -238,7 +241,7 @@ _UNTOUCHED: Final = Trace()
 
 
 def _texts(splices: list[Write], now: Slice, length: int) -> Alignment:
-    """The text before some splices, and after them."""
+    """Return the alignment of a text before and after these splices."""
     pieces, lost = Pieces(), {}
     for _, _, _, (at, delete, insert), (deleted, _) in splices:
         offset = 0
@@ -254,7 +257,7 @@ def _texts(splices: list[Write], now: Slice, length: int) -> Alignment:
 
 
 def _is_edit(splices: list[Write]) -> bool:
-    """Whether the splices that one command made in a text are those of one call with a base."""
+    """Return whether one command's splices of a text all come from a single call with a `base`."""
     edits = {edit for _, _, _, _, (_, edit) in splices}
     return len(edits) == 1 and None not in edits
 
@@ -264,7 +267,7 @@ def _key_type(kind: DictType | TableType) -> KeyType:
 
 
 def _elements(items: Any, start: int, stop: int) -> list[Any]:
-    """A slice of a list or of the dict of a set. A dict is read from its nearer end."""
+    """Return a slice of a list or of a set's underlying dict. A dict is iterated from its nearer end."""
     if isinstance(items, list):
         return items[start:stop]
     if start < len(items) - stop:
@@ -277,13 +280,13 @@ def _encoded(values: Slice) -> Slice:
 
 
 def _position(runs: list[Run], origin: int) -> int:
-    """Where an element that has survived is now."""
+    """Return the current position of a surviving element."""
     first, at, _ = runs[bisect_right(runs, origin, key=itemgetter(0)) - 1]
     return at + origin - first
 
 
 def _without(runs: list[Run], origins: list[int]) -> list[Run]:
-    """The runs, split around some elements. origins: sorted."""
+    """Split the runs to exclude the elements at `origins`, which must be sorted."""
     found = []
     for origin, at, length in runs:
         start, stop = origin, origin + length
@@ -295,9 +298,10 @@ def _without(runs: list[Run], origins: list[int]) -> list[Run]:
 
 
 def _joined(runs: list[Run], now: Slice, lost: dict[int, int], read: Callable[[int, int, int], Any]) -> Slice:
-    """Reads a sequence as it was, and returns the slices that make up a stretch of it.
+    """Return a function that reads a range of the original sequence as a list of slices.
 
-    lost: the lengths of the pieces between the runs, by their origin. read: gives a slice of such a piece.
+    lost: the lengths of the pieces between the runs, by origin.
+    read: returns a slice of one of those pieces.
     """
     pieces = sorted([*runs, *((origin, NEW, length) for origin, length in lost.items())])
 

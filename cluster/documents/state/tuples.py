@@ -1,7 +1,7 @@
-"""Tuples: `tuple[T, ...]`, `tuple[A, B]` and NamedTuples of immutable values. In JSON arrays.
+"""State types for `tuple[T, ...]`, `tuple[A, B]` and NamedTuples of immutable values. Their JSON form is an array.
 
-Tuples of keys may be keys. The member name in JSON is then the JSON text of the tuple, such as `[3,"a"]`: any client can read
-it, and different tuples have different names.
+A tuple of key types can be a key. Its JSON member name is the JSON encoding of the tuple, such as `[3,"a"]`, so any client can
+parse it and distinct tuples have distinct names.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ _decode = msgspec.json.Decoder().decode
 
 
 def check_items(name: str, items: Iterable[StateType], *, sent: bool = False) -> None:
-    """Raise TypeError unless a tuple can have these items: values that cannot change.
+    """Raise TypeError unless the item types are immutable.
 
-    sent: the tuple is never stored. It may also have lists, dictionaries and sets of such values.
+    sent: the tuple is never stored, so it may also contain lists, dictionaries and sets of immutable values.
     """
     for item in items:
         if not (item.leaf or (sent and item.flat)):
@@ -32,7 +32,7 @@ def check_items(name: str, items: Iterable[StateType], *, sent: bool = False) ->
 
 
 class _ArrayType(KeyType):
-    """What all tuples share."""
+    """The base class of the tuple state types."""
 
     __slots__ = ("exact", "is_key")
 
@@ -42,11 +42,11 @@ class _ArrayType(KeyType):
         self.is_key = METER.semantics >= 2 and all(item.is_key for item in items)
 
     def make(self, items: Sequence[Any]) -> Any:
-        """The tuple of admitted values."""
+        """Build the tuple from validated items."""
         return tuple(items)
 
     def _admitted(self, value: Any, items: list[Any]) -> Any:
-        """The value itself if checking its items changed none."""
+        """Return `value` itself if validation changed none of its items, or else a new tuple."""
         same = all(one is other for one, other in zip(items, value, strict=True))
         return value if same else self.make(items)
 
@@ -58,7 +58,7 @@ class _ArrayType(KeyType):
         return _encode(names).decode()
 
     def _typed(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
-        """The items, each with its type."""
+        """Pair each item with its type."""
         raise AssertionError("each kind of tuple knows")
 
     def from_wire_key(self, name: str) -> Any:
@@ -79,7 +79,7 @@ class _ArrayType(KeyType):
 
 
 class TupleType(_ArrayType):
-    """`tuple[T, ...]`: a list that cannot change."""
+    """The state type of `tuple[T, ...]`, an immutable list."""
 
     __slots__ = ("item",)
 
@@ -100,7 +100,7 @@ class TupleType(_ArrayType):
         return tuple(map(self.item.to_plain, value))
 
     def from_plain(self, plain: Any) -> tuple[Any, ...]:
-        if type(plain) not in (list, tuple):  # MessagePack gives keys as tuples
+        if type(plain) not in (list, tuple):  # MessagePack decodes keys as tuples
             raise expected(self.name, plain)
         return tuple(self.item.from_plains(list(plain)))
 
@@ -121,9 +121,11 @@ class TupleType(_ArrayType):
 
 
 class FixedTupleType(_ArrayType):
-    """`tuple[A, B]`, or a NamedTuple: so many values, each of its own type.
+    """The state type of `tuple[A, B]` or a NamedTuple: a fixed number of values, each with its own type.
 
-    of: the NamedTuple class, else `tuple`. names: of the values of a NamedTuple. defaults: of its last values.
+    of: the NamedTuple class, or `tuple`.
+    names: the field names of a NamedTuple.
+    defaults: the defaults of its trailing fields.
     """
 
     __slots__ = ("defaults", "items", "names", "of")
@@ -136,7 +138,7 @@ class FixedTupleType(_ArrayType):
         self.names = tuple(items)
 
     def _typed(self, items: Sequence[Any]) -> Iterable[tuple[Any, Any]]:
-        return zip(self.items, items, strict=False)  # a name may have too few
+        return zip(self.items, items, strict=False)  # a wire key may have too few items
 
     def make(self, items: Sequence[Any]) -> Any:
         return tuple.__new__(self.of, items)
@@ -149,7 +151,7 @@ class FixedTupleType(_ArrayType):
             raise ValueError(f"{self.name} has {len(self.items)} values, not {len(value)}")
         items = self._each(value, lambda kind, item: kind.admit(item, depth + 1))
         if self.of.__eq__ is not tuple.__eq__ and METER.semantics >= 4:  # type: ignore[comparison-overlap]
-            # Python skips the author's `__eq__` for one object. So each place gets its own, as it does in a load.
+            # Python skips the author's `__eq__` for identical objects, so each location gets its own copy, as after a load.
             return self.make(items)
         return self._admitted(value, items)
 
@@ -166,7 +168,7 @@ class FixedTupleType(_ArrayType):
         return tuple([kind.to_plain(item) for kind, item in zip(self.items, value, strict=True)])
 
     def from_plain(self, plain: Any) -> Any:
-        if type(plain) not in (list, tuple):  # MessagePack gives keys as tuples
+        if type(plain) not in (list, tuple):  # MessagePack decodes keys as tuples
             raise expected(self.name, plain)
         return self.filled(self._each(plain, lambda kind, item: kind.from_plain(item)), len(plain))
 
@@ -180,7 +182,7 @@ class FixedTupleType(_ArrayType):
         return self.filled(self._each(value, lambda kind, item: kind.from_json(item, depth + 1)), len(value))
 
     def filled(self, items: list[Any], given: int) -> Any:
-        """The tuple, with defaults for the last values that are missing."""
+        """Build the tuple, using defaults for missing trailing values."""
         missing = len(self.items) - given
         if not 0 <= missing <= len(self.defaults):
             raise ValueError(f"{self.name} has {len(self.items)} values, not {given}")
@@ -199,25 +201,27 @@ class FixedTupleType(_ArrayType):
 
 
 def is_named_tuple(cls: type) -> bool:
-    """Whether the class was made by NamedTuple."""
+    """Return whether the class is a NamedTuple."""
     return issubclass(cls, tuple) and hasattr(cls, "_field_defaults")
 
 
 _TYPE: Final = "_moot_type"
-"""Where a NamedTuple keeps its type, so that a list of them fits every field that declares it so. While the type is made: how
-many times it was begun.
+"""The class attribute that caches a NamedTuple's state type, so that a list of them fits every field with that declaration.
+
+While the type is being built, the attribute holds the recursion depth.
 """
 
 
 def named_tuple_type(cls: Any, resolve: Callable[[Any, type], StateType]) -> FixedTupleType:
-    """The type of a NamedTuple. resolve: gives the type of an annotation and the class in which it was written. Raises
-    TypeError or ValueError.
+    """Return the state type of a NamedTuple. Raises TypeError or ValueError.
+
+    resolve: returns the type of an annotation, given the class that declares it.
     """
     found: FixedTupleType | int = vars(cls).get(_TYPE, 0)
     if isinstance(found, FixedTupleType):
         return found
-    # A frozen class keeps its type before its members have theirs. So a NamedTuple that contains itself only in such a class
-    # is begun twice at most, and others would be without end.
+    # A frozen class caches its type before resolving its fields. A NamedTuple that contains itself only through such a class is
+    # therefore entered at most twice; any other cycle would recurse indefinitely.
     if found > 1:
         raise TypeError("a NamedTuple that contains itself cannot be stored: make it a frozen dataclass")
     setattr(cls, _TYPE, found + 1)
@@ -228,7 +232,7 @@ def named_tuple_type(cls: Any, resolve: Callable[[Any, type], StateType]) -> Fix
         raise
     inner: FixedTupleType | int = vars(cls)[_TYPE]
     if isinstance(inner, FixedTupleType):
-        return inner  # the frozen class has it already
+        return inner  # the frozen class already references this one
     setattr(cls, _TYPE, made)
     return made
 

@@ -1,11 +1,10 @@
-"""`StateType`: the operations that every declared type has, and the types that others are made of.
+"""`StateType`, the interface of every declared type, and the base classes of the concrete types.
 
-A value has three forms. Handlers hold the author's form. `dump` writes the plain form, which is exact and fits into
-MessagePack. Clients see and send the JSON form. Every type converts author -> plain -> JSON and back, and checks values on
-the way in.
+A value has three forms. Handlers use the Python form. `dump` writes the plain form, which is lossless and MessagePack-safe.
+Clients send and receive the JSON form. Every type converts Python -> plain -> JSON and back, and validates incoming values.
 
-Invariant: `from_plain(to_plain(v)) == v` and `from_json(to_json(v)) == v` for every admitted v. Equal values give equal
-bytes on every supported Python. Nothing depends on the interpreter's decimal context, its locale or a clock.
+Invariant: `from_plain(to_plain(v)) == v` and `from_json(to_json(v)) == v` for every valid v. Equal values produce equal bytes
+on every supported Python. Nothing depends on the interpreter's decimal context, its locale or a clock.
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ from cluster.documents.state.node import Node, check_depth
 Schema = dict[str, Any]
 
 KEYS: Final = "str, int, Decimal, date, datetime, timedelta, UUID, Principal, an Enum, a Literal of texts, or a tuple of these"
-"""Types of keys, for texts."""
+"""The supported key types, for error messages."""
 _NEW_KEYS: Final = ("Decimal", "UUID", "datetime", "timedelta")
-"""Keys that code of format 1 does not have."""
+"""The key types that bundle format 1 does not support."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -38,15 +37,15 @@ _INSTEAD: Final = {
     ("timedelta", "int"): "write timedelta(seconds=number)",
     ("timedelta", "float"): "write timedelta(seconds=number)",
 }
-"""What authors write, by the type that is needed and that of the value."""
+"""Suggested conversions, keyed by the expected and the actual type."""
 
 
 def expected(what: str, value: object, instead: str = "") -> TypeError:
-    """The error for a value of the wrong type. instead: what authors write to get the right one."""
+    """Return the error for a value of the wrong type. `instead` suggests how the author can fix it."""
     given = type(value).__name__
     if given == what and METER.semantics >= 2:
         given = "one of the old version, which had other fields: make a new one"
-    if not (METER.runs and METER.semantics >= 2):  # clients and older code get the text that it always was
+    if not (METER.runs and METER.semantics >= 2):  # clients and bundle format 1 get the original message
         return TypeError(f"expected {what}, got {given}")
     instead = instead or _INSTEAD.get((what, given), "")
     if what.startswith("list[") and isinstance(value, Iterable) and not isinstance(value, str | bytes):
@@ -57,8 +56,9 @@ def expected(what: str, value: object, instead: str = "") -> TypeError:
 
 
 def located(error: Exception, where: str) -> TypeError | ValueError:
-    """The same error with the place in front. It has a plain class, because the constructor of the error's own class may
-    need other arguments.
+    """Return the error with `where` prefixed to its message.
+
+    The result is a plain TypeError or ValueError, because a subclass's constructor may need other arguments.
     """
     text = f"{where}: {error}"
     return TypeError(text) if isinstance(error, TypeError) else ValueError(text)
@@ -73,16 +73,16 @@ def check_encodable(text: str) -> None:
 
 
 class StateType:
-    """One declared type.
+    """The validator and codec for one type that a document can declare.
 
-    name: as the author would write it.
-    leaf: whether its values are immutable.
-    exact: whether equal values are the same value, so that writing an equal one is no change.
-    fixed_size: whether all its values have the same size.
-    plain_is_value: whether the plain form is the author's form, so that nothing is converted.
-    plain_is_json: whether the JSON form is the plain form.
-    is_key: whether its values may be keys. Then it is a KeyType.
-    flat: whether its values are nodes with nothing but immutable values in them.
+    name: the type as the author would write it.
+    leaf: whether the values are immutable.
+    exact: whether equal values are indistinguishable, so that writing an equal value changes nothing.
+    fixed_size: whether all values have the same size.
+    plain_is_value: whether the plain form equals the Python form, so that no conversion is needed.
+    plain_is_json: whether the JSON form equals the plain form.
+    is_key: whether the values can be keys. If so, the type is a KeyType.
+    flat: whether the values are nodes that contain only immutable values.
     """
 
     __slots__ = ("__weakref__", "name")
@@ -103,18 +103,21 @@ class StateType:
 
     @property
     def without_none(self) -> StateType:
-        """`T` for `T | None`, and else the type itself."""
+        """`T` for `T | None`, and otherwise the type itself."""
         return self.inner if isinstance(self, OptionalType) else self
 
     def admit(self, value: Any, depth: int = 0) -> Any:
-        """Check a value and return what the state keeps: the value itself if it is immutable, else a free copy. Raises
-        TypeError or ValueError; nothing is changed.
+        """Validate a value and return the object to store: the value itself if it is immutable, or else a detached copy.
+
+        Raises TypeError or ValueError, and then changes nothing.
         """
         raise AssertionError(f"{self.name} admits nothing")
 
     def take(self, value: Any) -> Any:
-        """Check a value that is stored and return what the state keeps: a mutable value is kept itself. Raises TypeError or
-        ValueError; nothing is changed.
+        """Validate a value that a handler stores and return the object to store. Unlike `admit`, this does not copy a mutable
+        value.
+
+        Raises TypeError or ValueError, and then changes nothing.
         """
         return self.admit(value)
 
@@ -123,81 +126,81 @@ class StateType:
         self.admit(value)
 
     def to_plain(self, value: Any) -> Any:
-        """The msgpack-safe form of an admitted value."""
+        """Return the MessagePack-safe form of a validated value."""
         return value
 
     def from_plain(self, plain: Any) -> Any:
-        """The value of a plain form. Raises TypeError or ValueError for anything else."""
+        """Decode a plain form. Raises TypeError or ValueError if it is invalid."""
         return self.admit(plain)
 
     def from_plains(self, plains: list[Any]) -> list[Any]:
-        """The values of many plain forms. Faster than one by one for some types."""
+        """Decode a list of plain forms. For some types, this is faster than decoding them individually."""
         return list(map(self.from_plain, plains))
 
     def plain_to_json(self, plain: Any) -> Any:
-        """The JSON form of a plain form."""
+        """Convert a plain form to the JSON form."""
         return plain
 
     def to_json(self, value: Any) -> Any:
-        """The JSON form of an admitted value."""
+        """Return the JSON form of a validated value."""
         return self.plain_to_json(value if self.plain_is_value else self.to_plain(value))
 
     def from_json(self, value: Any, depth: int = 0) -> Any:
-        """The value of decoded JSON. Raises TypeError or ValueError for JSON of another type."""
+        """Convert decoded JSON to a value. Raises TypeError or ValueError if it does not match the type."""
         return self.admit(value)
 
     def same(self, one: Any, other: Any) -> bool:
-        """Whether two admitted values have the same JSON. 0.0 is not -0.0, and 1.0 is not the decimal 1.00."""
+        """Return whether two validated values have the same JSON. 0.0 differs from -0.0, and the decimal 1.0 from 1.00."""
         return _encode(self.to_json(one)) == _encode(self.to_json(other))
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
-        """JSON Schema (2020-12) of the JSON form. Records are added to `definitions`."""
+        """Return the JSON Schema (2020-12) of the JSON form. Records are added to `definitions`."""
         raise AssertionError(f"{self.name} has no schema")
 
     def size(self, value: Any) -> int:
-        """The share of an admitted value in the size of the state, in approximate bytes. It follows from the value alone."""
+        """Return a validated value's approximate contribution to the state size, in bytes. It depends only on the value."""
         return 9
 
     def sizes(self, values: Collection[Any]) -> int:
-        """The size of many values."""
+        """Return the total size of the values."""
         if self.fixed_size and values:
             return len(values) * self.size(next(iter(values)))
         return sum(map(self.size, values))
 
 
 class KeyType(StateType):
-    """A type whose values may be keys of a dict or a table. The wire key is the member name in JSON and the step in paths."""
+    """A state type whose values can be dict or table keys. A key's wire key is its JSON member name and its path step."""
 
     __slots__ = ()
     is_key = True
 
     def wire_key(self, plain: Any) -> str:
-        """The JSON member name of a key, from its plain form. Distinct keys have distinct names."""
+        """Return the JSON member name of a key, given its plain form. Distinct keys have distinct names."""
         return str(plain)
 
     def step_of(self, key: Any) -> str:
-        """The wire key of an admitted key."""
+        """Return the wire key of a validated key."""
         return self.wire_key(key if self.plain_is_value else self.to_plain(key))
 
     def from_wire_key(self, name: str) -> Any:
-        """The key of a JSON member name. Raises TypeError or ValueError."""
+        """Convert a JSON member name to a key. Raises TypeError or ValueError."""
         return self.from_json(name)
 
     def name_schema(self, definitions: dict[str, Schema]) -> Schema:
-        """JSON Schema of wire keys, empty when every string is one."""
+        """Return the JSON Schema of the wire keys, which is empty if every string is valid."""
         schema = self.json_schema(definitions)
         return {} if schema == {"type": "string"} else schema
 
 
 def as_key(kind: StateType, what: str) -> KeyType:
-    """The type if its values can be keys. Raises TypeError otherwise. what: begins the text."""
+    """Return the type if its values can be keys. Otherwise, raise a TypeError whose message starts with `what`."""
     if isinstance(kind, KeyType) and kind.is_key and (METER.semantics >= 2 or kind.name not in _NEW_KEYS):
         return kind
     raise TypeError(f"{what} {KEYS}, not {kind.name}")
 
 
 class NoneType(StateType):
-    """The result of a handler that returns nothing."""
+    """The state type of None, the result of a handler that returns nothing."""
 
     __slots__ = ()
     plain_is_value = True
@@ -215,7 +218,7 @@ class NoneType(StateType):
 
 
 class OptionalType(StateType):
-    """A type or None."""
+    """The state type of `T | None`."""
 
     __slots__ = ("exact", "flat", "inner", "leaf", "plain_is_json", "plain_is_value")
 
@@ -254,15 +257,16 @@ class OptionalType(StateType):
 
 
 def of_another_document(value: Node) -> bool:
-    """Whether this is what an upgrade hook reads of the old document. It can only be copied."""
+    """Return whether the value belongs to the old document that an upgrade hook reads. Such a value can only be copied."""
     lifetime = value._lifetime
     journal = None if lifetime is None else lifetime.journal
     return journal is not None and not journal.active and not journal.read_only
 
 
 def kept_for(value: Any, kind: StateType) -> Any:
-    """What the state keeps for a container that is stored: the container itself, or for a list or dictionary of the author that
-    was stored before what the state has of it. None if it has to be made.
+    """Return the existing node to use when a container is stored, or None if a new one must be built.
+
+    This is the container itself, or the node that was built when the same plain list or dict was stored earlier.
     """
     if isinstance(value, Node):
         value._check_live()
@@ -278,13 +282,13 @@ def kept_for(value: Any, kind: StateType) -> Any:
 
 
 class MembersType(StateType):
-    """A type with named members: a Record, or a frozen class of the author. In JSON an object.
+    """The base class of state types with named fields: Records and frozen classes. The JSON form is an object.
 
-    fields: types by name, in declared order.
-    defaults: of the fields that have one.
+    fields: the field types by name, in declaration order.
+    defaults: the defaults of the fields that have one.
 
-    Invariant: a class has one definition in a schema, however often it is used. Classes of equal names are told apart by a
-    number.
+    Invariant: a schema has one definition per class, however often the class is used. A numeric suffix distinguishes classes
+    with the same name.
     """
 
     __slots__ = ("_schema", "defaults", "fields")
@@ -296,13 +300,11 @@ class MembersType(StateType):
         self._schema: Schema | None = None
 
     def default_of(self, name: str) -> Any:
-        """A free value for a field that is not given."""
+        """Return a detached copy of a field's default."""
         return self.fields[name].admit(self.defaults[name])
 
     def check_members(self, value: Any, depth: int) -> None:
-        """Raise TypeError or ValueError unless decoded JSON is an object with declared members only. Members may be
-        missing.
-        """
+        """Raise TypeError or ValueError unless decoded JSON is an object with only declared members. Members may be missing."""
         check_depth(depth)
         if type(value) is not dict:
             raise expected(f"an object ({self.name})", value)
@@ -317,7 +319,7 @@ class MembersType(StateType):
             name = f"{self.name}{number}"
         if found is None:
             schema: Schema = {"type": "object", "additionalProperties": False}
-            definitions[name] = self._schema = schema  # before the fields: a class may contain itself
+            definitions[name] = self._schema = schema  # added before the fields: a class may contain itself
             schema["properties"] = {each: self._property(each, definitions) for each in self.fields}
             schema["required"] = [each for each in self.fields if each not in self.defaults]
         return {"$ref": f"#/$defs/{name}"}
