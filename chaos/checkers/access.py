@@ -32,7 +32,7 @@ class Access(Checker):
 
     def finished(self) -> None:
         for node in self.world.running():
-            access = node.core.directory.metadata.access
+            access = node.core.metadata.current.access
             forgotten = [user for user in self._revoked if not access.revoked_until_s(user)]
             if forgotten:
                 raise Violation("access", f"{node.name} takes tokens of {', '.join(forgotten)} that were revoked")

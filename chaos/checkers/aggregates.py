@@ -63,7 +63,7 @@ class Aggregates(WorkloadChecker):
         count = replica.cache.totals._counts.get(SPACE)
         if count is None or count.after is not None:
             return
-        if count.deployments != replica.cache.directory.space(SPACE).deployments:
+        if count.deployments != replica.metadata.space(SPACE).deployments:
             return  # the space has newer code, and is counted again when somebody asks
         compared = (count, replica.applied, len(count.changed))
         if self._compared.get(replica.id) == compared:
@@ -80,8 +80,8 @@ class Aggregates(WorkloadChecker):
         """The same from the documents themselves. before: what those gave that the leader has to look at again. None if a
         document cannot be read now.
         """
-        code_hash = replica.cache.directory.space(SPACE).code_hash
-        total: Total = replica.cache.directory.program(code_hash).aggregates[AGGREGATE].total()
+        code_hash = replica.metadata.space(SPACE).code_hash
+        total: Total = replica.programs.get(code_hash).aggregates[AGGREGATE].total()
         for name in sorted(self.names):
             if name[1] in before:
                 total.replace(name[1], None, before[name[1]])

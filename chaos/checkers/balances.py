@@ -92,7 +92,7 @@ class Balances(WorkloadChecker):
 
     def applied(self, node: SimulatedNode) -> None:
         """A node has applied committed entries."""
-        process, usage = (node.name, node.lives), node.core.directory.usage
+        process, usage = (node.name, node.lives), node.core.usage
         if process not in self._costs:
             return
         use, lease = usage.spaces.get(SPACE), usage.leases.get(SPACE)

@@ -33,7 +33,7 @@ class CompiledCode(WorkloadChecker):
         """All that have ever run."""
 
     def booted(self, node: SimulatedNode) -> None:
-        self._processes.append((node.name, node.core.directory.compilations))
+        self._processes.append((node.name, node.core.programs.compilations))
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == old_code.SPACE:

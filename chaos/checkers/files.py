@@ -64,7 +64,7 @@ class Files(Checker):
                 self._check_erased(self.world.nodes[node], key[len(_WHOLE) :].hex())
 
     def _check_erased(self, node: SimulatedNode, hash: str) -> None:
-        if hash in node.core.directory.files.lacking or (Family.BUNDLES, keys.file_whole(hash)) in node.disk.rotten:
+        if hash in node.core.files.lacking or (Family.BUNDLES, keys.file_whole(hash)) in node.disk.rotten:
             return  # its bytes or its note were damaged, and it comes again
         for shard, replica in node.core.replicas.items():
             if replica.stored.damaged:
@@ -80,7 +80,7 @@ class Files(Checker):
         """Nodes that still fetch a file that a document of theirs names, have one that none names, or still promise one."""
         found = self._promises()
         for node in self.world.running():
-            files, named = node.core.directory.files, set()
+            files, named = node.core.files, set()
             for replica in node.core.replicas.values():
                 for live in replica.cache.living():
                     blobs = None if live.instance is None else live.instance.blobs
@@ -101,8 +101,8 @@ class Files(Checker):
         return [
             f"{node.name} still promises file {hold.hash[:8]}"
             for node in nodes
-            for hold in node.core.directory.files.holds.values()
-            if hold.until_ms <= wall_ms + 2 * node.core.directory.files.hold_ms
+            for hold in node.core.files.holds.values()
+            if hold.until_ms <= wall_ms + 2 * node.core.files.hold_ms
         ]
 
     def finished(self) -> None:
@@ -129,7 +129,7 @@ class Files(Checker):
         """A new cluster has fetched from the archive what its documents name. all_there: whether that is everything. Of an
         earlier moment the archive may lack a file that lost its last name before it could be shipped.
         """
-        store = core.directory.files.store
+        store = core.files.store
         for replica in core.replicas.values():
             for hash in _named(replica):
                 file = store.find(hash)
@@ -146,7 +146,7 @@ def _hash(parts: list[bytes]) -> str:
 def _orphans(node: SimulatedNode, hashes: set[str]) -> list[bytes]:
     """The receipts with parts that are neither on their way, nor of one of these files."""
     try:
-        owned = {file.receipt for file in map(node.core.directory.files.store.find, hashes) if file}
+        owned = {file.receipt for file in map(node.core.files.store.find, hashes) if file}
     except StorageDamaged:
         return []  # the node has not read that note yet
     parts = [key.removeprefix(keys.FILE_PARTS) for key in node.disk.keys(Family.BUNDLES) if key.startswith(keys.FILE_PARTS)]

@@ -99,11 +99,11 @@ class NewestCode(WorkloadChecker):
         version = min(map(self._runnable, replicas), default=0)
         if not version:
             return None
-        return _Deployed(version, tuple((node.name, node.lives, node.core.directory.compilations.revision) for node in running))
+        return _Deployed(version, tuple((node.name, node.lives, node.core.programs.compilations.revision) for node in running))
 
     def _runnable(self, replica: ShardReplica) -> int:
         """The last of the versions in a row that a replica has compiled, and a majority of its voters as far as it knows."""
-        configuration, known = replica.raft.configuration, replica.cache.directory.compilations
+        configuration, known = replica.raft.configuration, replica.programs.compilations
         for version, code in enumerate(self._codes[1:]):
             have = {member for member, node in configuration.places if known.has(node, code)}
             if code not in known.own or not is_quorum(have, configuration):

@@ -31,7 +31,7 @@ class Traces(Checker):
         self._last = 0
 
     def booted(self, node: SimulatedNode) -> None:
-        traces = node.core.directory.traces
+        traces = node.core.traces
         traces.spans = []
         traces.clock = lambda: (
             node.clock_ms
@@ -45,10 +45,10 @@ class Traces(Checker):
                 self._last += 1
                 if self._last % ONE_IN == 0:
                     context = self._last.to_bytes(CONTEXT_BYTES, "big")
-                    node.core.directory.traces.arrived((node.name, stream), [(operation.id, context)])
+                    node.core.traces.arrived((node.name, stream), [(operation.id, context)])
 
     def turned(self, node: SimulatedNode) -> None:
-        traces = node.core.directory.traces
+        traces = node.core.traces
         if not traces.spans:
             return
         spans, traces.spans = traces.spans, []

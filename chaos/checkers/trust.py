@@ -22,6 +22,6 @@ class Trust(Checker):
         for node in members:
             assert node.membership is not None
             assert node.membership.secrets is not None
-            wanted = node.core.directory.metadata.access.secrets
+            wanted = node.core.metadata.current.access.secrets
             if node.membership.secrets.number != wanted.number:
                 raise Violation("trust", f"{node.name} has the secrets {node.membership.secrets.number}, not {wanted.number}")

@@ -35,7 +35,7 @@ from cluster.restore import metadata, restore
 from cluster.restore.erased import Erased
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.directory import NOTHING_HELD
+from cluster.shard.model.cluster_metadata import NOTHING_HELD
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import held_alarms
 from cluster.storage.history import HistoryStore, StoredCommands

@@ -37,7 +37,7 @@ def followers_charge(patch: Patch) -> None:
     def remember(applier: Applier, task: Task, turn: ReadyBuilder) -> list[LiveDocument]:
         if task.origins is None:
             for live, ran in task.rows:
-                applier._directory.usage.charge(live.id, ran.commands, ran.outcomes)
+                applier._shared.usage.charge(live.id, ran.commands, ran.outcomes)
         changed: list[LiveDocument] = original(applier, task, turn)
         return changed
 
@@ -63,7 +63,7 @@ def grants_add_up(patch: Patch) -> None:
 @mutant("what had run is refused when it is repeated after the balance was used up", TILLS)
 def repeats_refused(patch: Patch) -> None:
     def remembered(batcher: Batcher, operation: Operation) -> object:
-        return None if batcher.directory.usage.closed(operation.space) else original(batcher, operation)
+        return None if batcher._shared.usage.closed(operation.space) else original(batcher, operation)
 
     original = patch.set(Batcher, "_remembered", remembered)
 
@@ -77,7 +77,7 @@ def payment_unnoticed(patch: Patch) -> None:
 @mutant("alarms that became due while the balance was used up do not ring after the payment", TILLS)
 def unpaid_alarms_forgotten(patch: Patch) -> None:
     def look_at_unpaid(alarms: Alarms, now_ms: int) -> None:
-        alarms._unpaid = {space: None for space in alarms._unpaid if alarms._cache.directory.usage.closed(space)}
+        alarms._unpaid = {space: None for space in alarms._unpaid if alarms._usage.closed(space)}
         original(alarms, now_ms)
 
     original = patch.set(Alarms, "_look_at_unpaid", look_at_unpaid)

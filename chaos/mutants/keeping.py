@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import RENEWALS, RENEWALS_WITH_WHOLE_HISTORY, SPLITS_WITH_WHOLE_HISTORY
 from cluster.core.placement.confchange import ConfigurationChanges
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitLeftovers
 
@@ -24,7 +24,7 @@ def split_leaves_history_behind(patch: Patch) -> None:
 
 @mutant("new nodes fetch only the code of the timelines, although documents have older code", RENEWALS)
 def code_of_records_not_fetched(patch: Patch) -> None:
-    patch.set(Directory, "name_code", lambda directory, code_hash, batch: None)
+    patch.set(ProgramCache, "name_code", lambda programs, code_hash, batch: None)
 
 
 @mutant("new nodes do not fetch code that only history names", RENEWALS_WITH_WHOLE_HISTORY)

@@ -20,7 +20,7 @@ MUTANTS, mutant = collector()
 @mutant("replicas take the limits that they know, and not those in the log", SETTINGS)
 def own_limits(patch: Patch) -> None:
     def run(runner: CommandRunner, live: LiveDocument, offsets: list[int], task: Task) -> None:
-        task.entry = msgspec.structs.replace(task.entry, limits=runner._directory.settings.limits or None)
+        task.entry = msgspec.structs.replace(task.entry, limits=task.metadata.settings.limits or None)
         original(runner, live, offsets, task)
 
     original = patch.set(CommandRunner, "run", run)
@@ -29,7 +29,7 @@ def own_limits(patch: Patch) -> None:
 @mutant("leaders do not log the limits of a space", SETTINGS)
 def limits_not_logged(patch: Patch) -> None:
     def encode(batcher: Batcher, commands: list[LogCommand], *arguments: Any) -> bytes:
-        known = batcher.directory.settings
+        known = batcher.metadata.settings
         limits, known.limits = known.limits, {}
         try:
             entry: bytes = original(batcher, commands, *arguments)

@@ -31,7 +31,7 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Operation, Reply
 from cluster.shard import refusals
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
 from cluster.simulate import driver
 from cluster.storage import keys, wal_recovery
@@ -251,9 +251,9 @@ def damaged_replica_serves_on(patch: Patch) -> None:
 
 @mutant("damaged code counts as damage of each replica that needs it (once a bug of Moot)", DAMAGED_CODE)
 def damaged_code_harms_replicas(patch: Patch) -> None:
-    def program(directory: Directory, code_hash: bytes) -> Program:
-        if code_hash not in directory._programs:
-            directory._bundles.get(code_hash)
-        return original(directory, code_hash)  # type: ignore[no-any-return]
+    def get(programs: ProgramCache, code_hash: bytes) -> Program:
+        if code_hash not in programs._programs:
+            programs._bundles.get(code_hash)
+        return original(programs, code_hash)  # type: ignore[no-any-return]
 
-    original = patch.set(Directory, "program", program)
+    original = patch.set(ProgramCache, "get", get)

@@ -103,13 +103,13 @@ def watch_opened_before_the_upgrade(patch: Patch) -> None:
 
 @mutant("a document is created with code that only the leader has compiled")
 def created_before_others_compiled(patch: Patch) -> None:
-    patch.set(Upgrades, "code_for", lambda upgrading, space, key: upgrading._directory.code_for(space, key))
+    patch.set(Upgrades, "code_for", lambda upgrading, space, key: upgrading._metadata.code_for(space, key))
 
 
 @mutant("a document is upgraded to code that only a minority has compiled", UPGRADES)
 def upgraded_before_others_compiled(patch: Patch) -> None:
     def ready(upgrading: Upgrades, code_hash: bytes) -> bool:
-        known = upgrading._directory.compilations
+        known = upgrading._programs.compilations
         return bool(original(upgrading, code_hash)) or (code_hash in known.own and code_hash not in known.engines)
 
     original = patch.set(Upgrades, "_ready", ready)
@@ -139,7 +139,7 @@ def last_part_forgotten(patch: Patch) -> None:
 @mutant("a replica follows the newest semantics as soon as it may write them, and not from the first such entry on", OLDER_CODE)
 def semantics_of_the_replica(patch: Patch) -> None:
     def run(runner: CommandRunner, live: LiveDocument, offsets: list[int], task: Any) -> None:
-        task.entry = msgspec.structs.replace(task.entry, semantics=runner._directory.semantics)
+        task.entry = msgspec.structs.replace(task.entry, semantics=task.metadata.semantics)
         original(runner, live, offsets, task)
 
     original = patch.set(CommandRunner, "run", run)

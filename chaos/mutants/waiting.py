@@ -92,11 +92,11 @@ def due_times_not_written(patch: Patch) -> None:
 
 @mutant("a new leader misses due alarms of documents that are not saved yet", LONE_ALARMS)
 def unwritten_alarms_forgotten(patch: Patch) -> None:
-    def init(alarms: Alarms, cache: Any) -> None:
+    def init(alarms: Alarms, cache: Any, *arguments: Any) -> None:
         unsaved = cache.unsaved
         cache.unsaved = {}
         try:
-            original(alarms, cache)
+            original(alarms, cache, *arguments)
         finally:
             cache.unsaved = unsaved
 

@@ -519,13 +519,13 @@ class StoryRunner(Observer):
     # -- secrets -----------------------------------------------------------------------------------------------------
 
     def _believes(self, node: NodeId, other: NodeId) -> bool:
-        access = self.world.nodes[node].core.directory.metadata.access
+        access = self.world.nodes[node].core.metadata.current.access
         return self._secrets[node].believes(self._secrets[other], access)
 
     def _know_keys(self) -> bool:
         """Whether all nodes run, and know the keys of all."""
         nodes = [node for node in self.world.nodes.values() if not node.lost]
-        return all(node.up and len(node.core.directory.metadata.access.nodes) == len(nodes) for node in nodes)
+        return all(node.up and len(node.core.metadata.current.access.nodes) == len(nodes) for node in nodes)
 
     def _share_secrets(self) -> bool:
         """Whether all nodes run and have the same secrets."""
@@ -559,7 +559,7 @@ class StoryRunner(Observer):
 
     def _removed(self, name: NodeId) -> bool:
         """Whether every running node knows that this one was removed."""
-        found = [registry.find(node.core.directory.metadata.nodes, name) for node in self.world.running() if not node.lost]
+        found = [registry.find(node.core.metadata.current.nodes, name) for node in self.world.running() if not node.lost]
         return bool(found) and all(each is not None and each.standing is Standing.REMOVED for each in found)
 
     async def _kill(self, names: list[NodeId], *, for_good: bool) -> None:

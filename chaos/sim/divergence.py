@@ -322,7 +322,7 @@ class Divergences(Checker):
 
     def _may_freeze(self, leader: SimulatedNode, report: Report) -> bool:
         """Whether there was a good reason to freeze, just after the decision. leader: the node that decided."""
-        if report.right and not RULES[leader.core.directory.semantics].heals:
+        if report.right and not RULES[leader.core.metadata.semantics].heals:
             return True
         replica = leader.core.replicas[report.shard]
         nodes = dict(replica.raft.configuration.places)

@@ -250,7 +250,7 @@ class Injector:
         others = [other.disk for other in self._world.nodes.values() if other is not node and not other.gone]
         return [
             code
-            for code in sorted(node.core.directory.codes)
+            for code in sorted(node.core.metadata.codes)
             if (body := node.disk.peek(Family.BUNDLES, code)) is not None
             and bundle_hash(body) == code  # not a list of parts, which others may have without the parts
             and sum(disk.durable(Family.BUNDLES, code) == body for disk in others) >= 2

@@ -113,7 +113,7 @@ class SimulatedMembership:
 
     def turned(self) -> None:
         """Called after each turn, as by the loop of a real node."""
-        version = self.core.directory.metadata.version
+        version = self.core.metadata.current.version
         if version != self._followed_version:
             self._followed_version = version
             self.members.follow()

@@ -55,7 +55,7 @@ class OperatorEdits(Observer):
         self._at, self._ask = self._orders.at, self._orders.ask
 
     def begin(self) -> None:
-        self._code = self.world.nodes[self.world.names[0]].core.directory.code_for(SPACE, KEY).hex()
+        self._code = self.world.nodes[self.world.names[0]].core.metadata.code_for(SPACE, KEY).hex()
         self._waiting += 1
         self.world.after(self._source.uniform(5.0, 100.0), "call", self._create)
         self._waiting += 1

@@ -47,7 +47,7 @@ class Payments(Observer):
 
     def booted(self, node: SimulatedNode) -> None:
         """A process has started. Its leases are small, so that they end often."""
-        node.core.directory.usage.lease_steps = LEASE_STEPS
+        node.core.usage.lease_steps = LEASE_STEPS
 
     def begin(self) -> None:
         self._begun = PAYMENTS
@@ -73,7 +73,7 @@ class Payments(Observer):
             self._paid(10)
         due_ms = world.now_ms + DUE_MS
         account = world.final_view((ACCOUNTS, SPACE), world.clients[0].name) or {"paid": 0, "left": 0}
-        paid = max(each.paid for node in world.running() for each in node.core.directory.metadata.balances)
+        paid = max(each.paid for node in world.running() for each in node.core.metadata.current.balances)
         most = max(0, account["left"] + paid - account["paid"]) + 2 * LEASE_STEPS * len(world.running())
         taken = 0
         while self._ask(Kind.SEND, "ring").failure is None:

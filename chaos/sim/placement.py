@@ -167,7 +167,7 @@ class PlacementEvents(Observer):
         world, factor = self.world, self.world.scenario.limits.replication_factor
         found = []
         for node in world.running():
-            leaving = {each.node for each in node.core.directory.metadata.nodes if each.standing >= Standing.DECOMMISSIONING}
+            leaving = {each.node for each in node.core.metadata.current.nodes if each.standing >= Standing.DECOMMISSIONING}
             for shard, replica in node.core.replicas.items():
                 if not replica.serves or shard in plan.shards:
                     continue

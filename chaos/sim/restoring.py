@@ -140,7 +140,7 @@ def _order(node: LoneNode, channel: str, request: object) -> None:
 
 def _fetch_files(world: World, node: LoneNode, *, all_there: bool) -> None:
     """Wait until a restored node has the large files that its documents name. all_there: whether the archive has them all."""
-    files = node.core.directory.files
+    files = node.core.files
     node.run_until(
         "the restored node still fetches files",
         lambda: not (files.unread or files.away or files.lacking.keys() - files.not_archived),

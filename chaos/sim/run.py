@@ -297,7 +297,7 @@ def _warm_up(world: World) -> None:
 
     def ready() -> bool:
         return all(
-            spaces.keys() <= {space.name for space in node.core.directory.metadata.spaces}
+            spaces.keys() <= {space.name for space in node.core.metadata.current.spaces}
             and all(replica.leader_node is not None for replica in node.core.replicas.values())
             for node in world.nodes.values()
             if not node.lost
@@ -420,7 +420,7 @@ def _unfinished(world: World) -> list[str]:
         else:
             found += [_progress(replica) for replica in held if not _caught_up(replica, leaders[0])]
             found += _misplaced(world, leaders[0])
-    versions = {node.name: node.core.directory.metadata.version for node in world.running()}
+    versions = {node.name: node.core.metadata.current.version for node in world.running()}
     found += [f"{name} has decisions {version}" for name, version in versions.items() if version < max(versions.values())]
     try:
         for observer in world.observers[Observer.behind]:

@@ -49,7 +49,7 @@ class Splits(Observer):
         if self._waiting:
             return [f"{self._waiting} splits are asked for and not answered"]
         for node in self.world.running():
-            known = node.core.directory.metadata.shard_map
+            known = node.core.metadata.current.shard_map
             if known is not None and known.splits:
                 return [f"{node.name} waits for {known.splits[0]}"]
             if known is None or len(known.shards) != len(self.shard_map.shards):

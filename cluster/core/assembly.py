@@ -5,7 +5,7 @@ Invariant: a start needs only the disk. It does not wait for gossip or for the s
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
@@ -23,19 +23,29 @@ from cluster.errors import LogLost, OperatorError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId
 from cluster.raft.config import RaftConfig
 from cluster.router import Router
-from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.apply.applier import ApplierDependencies, HandlerFailure
 from cluster.shard.apply.runner import RunningMarker
 from cluster.shard.assembly import Dependencies, open_replica
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.members import Members
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.uploads import Uploads
+from cluster.shard.model.usage import Usage
+from cluster.shard.proposals.batcher import BatcherDependencies
+from cluster.shard.proposals.uploaded_files import UploadedFiles
 from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
+from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.salvage import read_salvage
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shardmap.map import MapState, ShardMap, bootstrap
@@ -60,6 +70,7 @@ class CoreDependencies:
     cache_bytes_max: for all shards together. commands_max: in one log entry.
     clock: monotonic milliseconds. entropy: n random bytes from the operating system.
     random: for uses where values only have to be spread, such as timeouts.
+    work: records what takes the node's time; the default records nothing. stuck_at: see `ApplierDependencies`.
     """
 
     node: NodeId
@@ -85,13 +96,15 @@ class CoreDependencies:
     crowds: WatchGroupLimits = USUAL_CROWDS
     cluster_id: bytes = b""
     power_lost_before: int = 0
+    work: RecentWork = field(default_factory=RecentWork)
+    stuck_at: Mapping[tuple[int, int, int], str] = field(default_factory=dict)
 
 
 class _SystemShardListener:
     """Passes on what this node's replica of the system shard applies: bundles to the disk, decisions to the pump."""
 
-    def __init__(self, directory: Directory, bundles: BundleStore) -> None:
-        self._directory = directory
+    def __init__(self, programs: ProgramCache, bundles: BundleStore) -> None:
+        self._programs = programs
         self._bundles = bundles
         self.core: NodeCore | None = None
 
@@ -101,7 +114,7 @@ class _SystemShardListener:
             return
         for code_hash, bundle in instance.new_bundles:
             self._bundles.put(turn.batch, code_hash, bundle)
-            self._directory.missing.discard(code_hash)
+            self._programs.missing.discard(code_hash)
         instance.new_bundles.clear()
         assert self.core is not None, "nothing is applied before the pump is built"
         with self.core.containment.node_wide:
@@ -118,29 +131,34 @@ def open_core(around: CoreDependencies) -> NodeCore:
     barred = node_metadata.barred(around.engine)
 
     def is_recovering() -> bool:
-        return any(each.belongs and each.node in barred for each in directory.metadata.nodes)
+        return any(each.belongs and each.node in barred for each in metadata.current.nodes)
 
-    directory = Directory(bundles, around.loader, {SYSTEM_CODE: SystemProgram(around.loader, bundles, is_recovering)}, files)
-    directory.connection_grace_ms = around.connection_grace_ms
-    directory.cluster_id = around.cluster_id
-    directory.named = bundles.named()
-    directory.shares.clock = directory.traces.clock = around.clock
-    directory.traces.node = around.node
-    directory.settings.history_ms = around.core.history_ms
+    system_program = SystemProgram(around.loader, bundles, is_recovering)
+    programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())
+    uploads, usage = Uploads(files), Usage()
+    shares, traces = FairShareAccounting(around.clock), Traces(around.node, around.clock)
+    metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
+    uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
     remembered = node_metadata.directory(around.engine)
     if remembered is not None:
-        directory.absorb_encoded(remembered)
-    decided = directory.metadata.shard_map
+        metadata.absorb_encoded(remembered)
+    decided = metadata.current.shard_map
     first_map = _first_map(around, decided)
     held = node_metadata.held(around.engine, around.node, first_map)
     holding = [one for one in held.values() if one.replica]
     dependencies = Dependencies(
         node=around.node,
         engine=around.engine,
-        directory=directory,
-        marker=around.marker,
+        metadata=metadata,
+        programs=programs,
+        files=files,
+        applier=ApplierDependencies(
+            metadata, programs, usage, around.work, shares, traces, around.marker, around.cluster_id, around.stuck_at
+        ),
+        batcher=BatcherDependencies(metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure),
+        reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
+        tracker=TrackerDependencies(metadata, usage, shares, traces),
         random=around.random,
-        entropy=around.entropy,
         raft=around.raft,
         on_failure=around.on_failure,
         cache_bytes_max=around.cache_bytes_max // max(1, len(holding)),
@@ -153,7 +171,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     promise_ms = int(around.raft.election_timeout_ms_min) if around.raft.lease_reads else 0
     own_store = node_metadata.own_store(around.engine, around.entropy)
     liveness = NodeLiveness(around.node, around.generation, own_store, promise_ms, around.core.step_ms_max)
-    system = _SystemShardListener(directory, bundles)
+    system = _SystemShardListener(programs, bundles)
 
     router = Router(around.node, ShardMap(decided) if decided is not None else first_map)
 
@@ -173,15 +191,23 @@ def open_core(around: CoreDependencies) -> NodeCore:
         node=around.node,
         peers=[node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers),
         router=router,
-        directory=directory,
+        cluster_id=around.cluster_id,
+        metadata=metadata,
+        programs=programs,
+        files=files,
+        uploads=uploads,
+        usage=usage,
+        work=around.work,
+        shares=shares,
+        traces=traces,
         liveness=liveness,
         replicas=_opened(held, open_held, around.engine, now_ms),
         held=held,
         aside=node_metadata.aside(around.engine),
         open_held=open_held,
         blank=node_metadata.is_blank(around.engine),
-        bundles=BundleFetch(bundles, directory),
-        transfers=_transfers(around.core, directory, liveness, now_ms),
+        bundles=BundleFetch(bundles, metadata, programs),
+        transfers=_transfers(around.core, metadata, liveness, now_ms),
         barred=barred,
         agreed=node_metadata.agreed(around.engine),
         stores=node_metadata.peer_stores(around.engine),
@@ -198,12 +224,12 @@ def open_core(around: CoreDependencies) -> NodeCore:
     return system.core
 
 
-def _transfers(config: CoreConfig, directory: Directory, liveness: NodeLiveness, now_ms: float) -> Transfers:
+def _transfers(config: CoreConfig, metadata: MetadataCache, liveness: NodeLiveness, now_ms: float) -> Transfers:
     paced = TransferConfig(
         config.snapshot_bytes_per_second,
         config.election_timeout_ms,
         config.snapshot_chunk_bytes,
-        lambda: directory.settings.kept_ms_max,
+        lambda: metadata.settings.kept_ms_max,
     )
     return Transfers(paced, liveness.responds, now_ms)
 

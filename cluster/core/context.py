@@ -13,7 +13,8 @@ from cluster.core.schedule import Schedule
 from cluster.ids import NodeId, ShardId
 from cluster.router import Router
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
 
 
@@ -36,12 +37,14 @@ class CoreContext:
     """
 
     node: NodeId
+    cluster_id: bytes
     replicas: dict[ShardId, ShardReplica]
     peers: list[NodeId]
     connected: set[NodeId]
     barred: set[NodeId]
     router: Router
-    directory: Directory
+    metadata: MetadataCache
+    programs: ProgramCache
     liveness: NodeLiveness
     clocks: Clocks
     cluster_time: ClusterTime

@@ -91,6 +91,8 @@ from cluster.shard.messages.ready import (
     SnapshotClose,
     TransferItem,
 )
+from cluster.shard.model.files import Files
+from cluster.shard.model.traces import Traces
 from cluster.shard.refusals import silent_gateway
 from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
@@ -142,6 +144,8 @@ class Inbox:
     def __init__(
         self,
         context: CoreContext,
+        traces: Traces,
+        file_index: Files,
         *,
         identified: Set[NodeId],
         routes: Routes,
@@ -215,7 +219,8 @@ class Inbox:
             CompiledItem: Row(compilations.on_compiled, NODE, identified=False),
         }
         self._context = context
-        self._traces = context.directory.traces
+        self._traces = traces
+        self._file_index = file_index
         self._identified = identified
         self._routes = routes
         self._streams = streams
@@ -335,7 +340,7 @@ class Inbox:
         self._context.replica_changed(replica, now_ms)
 
     def _on_file_archived(self, node: NodeId, item: FileArchived, now_ms: float) -> None:
-        self._context.directory.files.note_archived(item.hash, self._context.turn.batch)
+        self._file_index.note_archived(item.hash, self._context.turn.batch)
 
     def _on_archived(self, node: NodeId, item: ArchivedItem, now_ms: float) -> None:
         if self._archiver is not None:

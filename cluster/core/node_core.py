@@ -85,7 +85,14 @@ from cluster.router import Router
 from cluster.session.operations import Operation
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.messages.ready import CloseItem, ReadyBuilder, ResetItem
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.fair_shares import FairShareAccounting
+from cluster.shard.model.files import Files
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.uploads import Uploads
+from cluster.shard.model.usage import Usage
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage
 from cluster.storage.refused_heals import RefusedHeal
@@ -106,7 +113,15 @@ class NodeCore:
         node: NodeId,
         peers: list[NodeId],
         router: Router,
-        directory: Directory,
+        cluster_id: bytes,
+        metadata: MetadataCache,
+        programs: ProgramCache,
+        files: Files,
+        uploads: Uploads,
+        usage: Usage,
+        work: RecentWork,
+        shares: FairShareAccounting,
+        traces: Traces,
         liveness: NodeLiveness,
         replicas: dict[ShardId, ShardReplica],
         held: HeldShards,
@@ -134,7 +149,14 @@ class NodeCore:
         self.connected: set[NodeId] = set()
         self.barred = barred
         self.router = router
-        self.directory = directory
+        self.cluster_id = cluster_id
+        self.metadata = metadata
+        self.programs = programs
+        self.files = files
+        self.usage = usage
+        self.work = work
+        self.traces = traces
+        self._shares = shares
         self.liveness = liveness
         self.clocks = Clocks()
         self.cluster_time = ClusterTime(self.clocks, cluster_ahead_ms)
@@ -145,7 +167,6 @@ class NodeCore:
         """Every change of a shard's leader that this node saw since its owner last emptied this list, and why the one before is
         gone; for the log.
         """
-        self._traces = directory.traces
         self._bundles = bundles
         self._transfers = transfers
         self._config = config
@@ -170,7 +191,9 @@ class NodeCore:
             connected=self.connected,
             barred=barred,
             router=router,
-            directory=directory,
+            cluster_id=cluster_id,
+            metadata=metadata,
+            programs=programs,
             liveness=liveness,
             clocks=self.clocks,
             cluster_time=self.cluster_time,
@@ -186,18 +209,18 @@ class NodeCore:
 
         # Clients.
         self._unquiescer = Unquiescer(context)
-        self.routes = Routes(context, self._unquiescer.hasten, timeout_ms, now_ms)
+        self.routes = Routes(context, traces, self._unquiescer.hasten, timeout_ms, now_ms)
         self.streams = Streams(context, self.routes)
         self.control = ControlCalls(self._turn)
-        self._outbox = Outbox(context, self.streams)
-        self.document_streams = DocumentStreams(context, self.streams, self.close_stream)
+        self._outbox = Outbox(context, files, self.streams)
+        self.document_streams = DocumentStreams(context, traces, self.streams, self.close_stream)
 
         # Replicas.
         self._peer_failures = PeerFailures(context, self.streams, transfers, timeout_ms)
         self.changes = ConfigurationChanges(context)
         self.placement = PlacementAgent(context, self.changes, self.streams, self.routes.leader, config.placement)
         self._held = HeldReplicas(context, held, aside, open_held, transfers, self._outbox, self.document_streams)
-        reserves_aside = ReservesAside(context, self._held, copy_shard, read_salvage)
+        reserves_aside = ReservesAside(context, files, self._held, copy_shard, read_salvage)
         reserves = Reserves(context, self._held, reserves_aside)
         self._lost_logs = LostLogs(context, self._held, reserves, self.changes, read_salvage, blank=blank)
         self.lagging = LaggingReplicas(context, transfers)
@@ -216,7 +239,9 @@ class NodeCore:
         )
 
         self.archiver = (
-            None if config.archive is None else Archiver(context, config.archive, liveness.generation, bundles.get, entropy)
+            None
+            if config.archive is None
+            else Archiver(context, files, config.archive, liveness.generation, bundles.get, entropy)
         )
         archive = None if self.archiver is None else self.archiver.history
         packs = config.archive is not None and config.archive.cold_after_ms > 0
@@ -228,10 +253,12 @@ class NodeCore:
 
         # Peers.
         self._heartbeats = Heartbeats(context, self._outbox, self._peer_failures, self.metadata_sync, stores, config, now_ms)
-        self._files = FilesTask(context, self._held.has_unsettled, config.snapshot_bytes_per_second, now_ms)
+        self._files = FilesTask(context, files, uploads, self._held.has_unsettled, config.snapshot_bytes_per_second, now_ms)
         self.changes.has_files = self._files.catch_up.has_all
         self._inbox = Inbox(
             context,
+            traces,
+            files,
             identified=self._heartbeats.identified,
             routes=self.routes,
             streams=self.streams,
@@ -263,7 +290,7 @@ class NodeCore:
             self.placement,
             now_ms,
         )
-        aggregates = Aggregates(context, self.streams)
+        aggregates = Aggregates(context, usage, self.streams)
         self.live_queries = LiveQueries(context, self.streams, aggregates, self.close_stream)
         self._parts_before: tuple[BackgroundTask, ...] = (
             reserves_aside,
@@ -271,7 +298,7 @@ class NodeCore:
             self._peer_failures,
             self._unquiescer,
             TallyCoalescer(context, self.streams),
-            Balances(context, self.streams),
+            Balances(context, usage, self.streams),
             aggregates,
             self.live_queries,
         )
@@ -344,7 +371,7 @@ class NodeCore:
         self._now_ms = now_ms
         self.connected.add(node)
         self.liveness.connected(node, now_ms)
-        self.directory.files.node_connected()
+        self.files.node_connected()
         self._transfers.node_connected(node, now_ms)
         self._turn.send_now(node, ResetItem())
         self._schedule.moved.update(dict.fromkeys(self.divergences.reconnected(node)))
@@ -358,7 +385,7 @@ class NodeCore:
         self._outbox.resets.add(node)  # its watches end here, and the lane of answers may still work
         self._heartbeats.identified.discard(node)
         self._compilations.disconnected(node)
-        self.directory.files.forget_node(node)
+        self.files.forget_node(node)
         self._files.fetcher.disconnected(node, now_ms)
         self.clocks.forget(node)
         if self.archiver is not None:
@@ -378,7 +405,7 @@ class NodeCore:
 
     def set_room(self, no_room: str, now_ms: float) -> None:
         """no_room: why the disk of this node takes no entries and snapshots now; empty if it does. Reads and votes go on."""
-        self.directory.files.no_room = no_room
+        self.files.no_room = no_room
         if bool(no_room) != bool(self._no_room):
             self._no_room = no_room
             self._look_at_all(now_ms)
@@ -431,7 +458,7 @@ class NodeCore:
     def step(self, now_ms: float, wall_ms: int) -> Ready:
         """Handle everything that arrived or is due: Raft messages, timers, proposals, reads."""
         self._now_ms = now_ms
-        self.directory.drop_unused()
+        self.programs.drop_unused()
         if self.clocks.note(now_ms, wall_ms):
             self.cluster_time.restore()
             self._schedule.wall_clock_set(self.replicas)
@@ -459,8 +486,8 @@ class NodeCore:
                 replica.handle(Persisted(term, sequence), now_ms, self._turn)
             except Exception as error:
                 self._contain(replica, error)
-            if self._traces.logged:
-                self._traces.stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
+            if self.traces.logged:
+                self.traces.stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
             if replica.resting:  # a sync gives only Raft something to do
                 self._schedule.look_at_resting(replica)
             else:
@@ -472,9 +499,9 @@ class NodeCore:
         self._splits.tick(now_ms)
         if self._schedule.to_apply:
             self._apply_waiting(now_ms)
-        if self.directory.missing:
-            self._bundles.ask(self.directory.missing, sorted(self.connected), now_ms, self._turn)
-        if self.directory.usage.wanting or self.directory.compilations.wanted or self.divergences.compares:
+        if self.programs.missing:
+            self._bundles.ask(self.programs.missing, sorted(self.connected), now_ms, self._turn)
+        if self.usage.wanting or self.programs.compilations.wanted or self.divergences.compares:
             self._schedule.parts_called = True
         return self._emit(now_ms)
 
@@ -493,15 +520,15 @@ class NodeCore:
                 replica.apply(now_ms, self._turn, lambda: self._clock() >= ends_ms, self._clock)
             except Exception as error:
                 self._contain(replica, error)
-            if self._traces.shown and not replica.fanout.unfinished:
-                self._traces.told(shard, replica.fanout.documents)
+            if self.traces.shown and not replica.fanout.unfinished:
+                self.traces.told(shard, replica.fanout.documents)
             self.cluster_time.raise_to(replica.time_ms, now_ms)
             if replica.sessions_refused_ms:
                 self.cluster_time.sessions_refused(replica.sessions_refused_ms, now_ms)
             began_ms = at_ms
             at_ms = self._clock()
             self.placement.ran(shard, at_ms - began_ms)
-            self.directory.shares.worked(at_ms, at_ms - began_ms, replica.commands_run - ran_before)
+            self._shares.worked(at_ms, at_ms - began_ms, replica.commands_run - ran_before)
             self.replica_changed(replica, now_ms)
             if done < len(waiting) and at_ms >= ends_ms:
                 self._schedule.put_back(self._schedule.to_apply, waiting[done:])
@@ -525,12 +552,12 @@ class NodeCore:
         if self.failures.failed:
             self.failures.drop_writes()
         self._lost_logs.take_down()
-        if self.directory.files.has_news:
-            self.directory.files.has_news = False
+        if self.files.has_news:
+            self.files.has_news = False
             self._schedule.parts_called = True
         if self._turn.round_needed:
             self._heartbeats.due_ms = now_ms
-        self.directory.files.store.written()
+        self.files.store.written()
         return self._outbox.emit(now_ms)
 
     def _slice(self, slice_ms: float | None = None) -> Callable[[], bool]:
@@ -658,7 +685,7 @@ class NodeCore:
         self._lost_logs.announce(peers)
         self._bundles.collect(peers, now_ms, self._turn)
         self.liveness.lacks_code = self._bundles.may_get_more(peers)
-        self.directory.seeks_code = self._bundles.may_get_more(self.peers)
+        self.programs.note_search(pending=self._bundles.may_get_more(self.peers))
         urgent = self._turn.round_needed or bool(self._schedule.reading)
         self._outbox.beat(self.liveness.begin_round(peers, now_ms, urgent=urgent))
         self.liveness.update_silence_due(self._config.election_timeout_ms)

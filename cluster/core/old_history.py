@@ -39,7 +39,7 @@ class HistoryCutter:
         self._turn = context.turn
         self._schedule = context.schedule
         self._work_for = context.work_for
-        self._settings = context.directory.settings
+        self._settings = context.metadata.settings
         self._archive = archive
         self._packs = packs
         if archive is not None:

@@ -21,6 +21,7 @@ from cluster.session.operations import Delta, Reply
 from cluster.shard.messages.divergence import HealedItem
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
 from cluster.shard.messages.ready import ITSELF, NOBODY, AnswerItem, RaftItem, RaftLaneItem, ReadyBuilder, ResetItem
+from cluster.shard.model.files import Files
 from cluster.storage.engine import Batch
 
 
@@ -53,11 +54,11 @@ class Outbox:
     them may be lost. written: the number of the newest batch that was handed out.
     """
 
-    def __init__(self, context: CoreContext, streams: Streams) -> None:
+    def __init__(self, context: CoreContext, files: Files, streams: Streams) -> None:
         self._node = context.node
         self._turn = context.turn
         self._streams = streams
-        self._files = context.directory.files
+        self._files = files
         self.liveness: dict[NodeId, list[LivenessMessage]] = {}
         self._acknowledgements: dict[NodeId, HeartbeatReply] = {}
         """Acknowledgements that leave with the next round of heartbeats, so that idle nodes wake each other half as often."""

@@ -98,7 +98,7 @@ class LabelledMetrics:
         that has also counted their `commands`.
         """
         core = self._core
-        for space, use in core.directory.usage.spaces.items():
+        for space, use in core.usage.spaces.items():
             self._steps.total_is(space, use.steps)
             self._failed.begin(space)
             self._flows.begin(space)
@@ -134,7 +134,7 @@ class LabelledMetrics:
         }
 
     def _workers_behind(self) -> ByLabel:
-        behind: ByLabel = dict.fromkeys(self._core.directory.usage.spaces, 0.0)
+        behind: ByLabel = dict.fromkeys(self._core.usage.spaces, 0.0)
         for (space, _), progress in workers_at_work(self._core, time.time() * 1000).items():
             behind[space] = max(behind.get(space, 0.0), progress.behind_ms / 1000)
         return behind

@@ -112,10 +112,6 @@ class NodeLoop:
         self.core = core
         self.stall_heartbeats = stall_heartbeats
         self._long_turns = LongTurns()
-        self._turn_cpu_s = 0.0
-        """The processor time of this thread when the turn began."""
-        core.directory.work.clock = time.perf_counter
-        core.directory.work.computed_s = lambda: time.thread_time() - self._turn_cpu_s
         stall_heartbeats.on_look = self._long_turns.look
         self.syncs = 0
         self.sync_ms = 0.2
@@ -279,7 +275,7 @@ class NodeLoop:
     def _run_turn(self) -> None:
         core = self.core
         now_ms = self._awake_ms = monotonic_ms()
-        self._turn_cpu_s = time.thread_time()
+        self.core.work.begin_turn()
         self._long_turns.begin(now_ms)
         round_before = core.liveness.round
         self.turns += 1
@@ -311,8 +307,8 @@ class NodeLoop:
             self._log_parked()
         if core.divergences.reports.news:
             self._log_divergences()
-        if core.directory.metadata.version != self._metadata_version:
-            self._metadata_version = core.directory.metadata.version
+        if core.metadata.current.version != self._metadata_version:
+            self._metadata_version = core.metadata.current.version
             self.on_metadata()
         if core.fenced:
             raise IdentityFenced(core.fenced)
@@ -361,7 +357,7 @@ class NodeLoop:
         """Tell everybody who judges others by their silence if this node has just stood still."""
         ended_ms = monotonic_ms()
         self._long_turns.end(ended_ms)
-        self.core.directory.work.turned((ended_ms - began_ms) / 1000)
+        self.core.work.turned((ended_ms - began_ms) / 1000)
         if ended_ms - began_ms > STALL_MS_MIN:
             self._note_standstill(ended_ms)
             self._catching_up = ITERATIONS_TO_CATCH_UP

@@ -17,6 +17,7 @@ import logging
 import math
 import os
 import random
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -93,6 +94,7 @@ from cluster.python_support import require_supported_python
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shardmap.nodes import Nodes
@@ -188,9 +190,8 @@ class Node:
             if config.meter_hook:
                 switch_off_charges()
         self.core = self._build_core()
-        self.core.directory.stuck_at = self._marker.stuck_at
         HaltLog().attach(self.core)
-        self._pages = PublicPages(self.core.directory, self.core.bundle)
+        self._pages = PublicPages(self.core.metadata, self.core.bundle)
         self._held_links = DelayedLinks()
         self.transport = TcpPeerTransport(
             cluster_id=self._cluster_id.hex(),
@@ -417,7 +418,7 @@ class Node:
 
     def _on_metadata(self) -> None:
         self._members.follow()
-        self.transport.require_version(required_version(self.core.directory.metadata))
+        self.transport.require_version(required_version(self.core.metadata.current))
         if self._security is not None:
             self._security.identity.learn()
 
@@ -444,10 +445,10 @@ class Node:
             self.config,
             self._cluster_id,
             credentials,
-            lambda: self.core.directory.metadata.access,
+            lambda: self.core.metadata.current.access,
             self._decide_access,
             self._certificate,
-            removed=lambda: [each.name for each in self.core.directory.metadata.removed_authorities],
+            removed=lambda: [each.name for each in self.core.metadata.current.removed_authorities],
             make_durable=lambda: self.loop.make_durable(),
         )
 
@@ -506,7 +507,7 @@ class Node:
             return self.core.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
 
         def known() -> KnownHistory:
-            return KnownHistory.of(self.core.router.map.state, self.core.directory.metadata)
+            return KnownHistory.of(self.core.router.map.state, self.core.metadata.current)
 
         await delete_outdated(store, self._cluster_id.hex(), self.config.archive_days, leads, known)
 
@@ -531,7 +532,7 @@ class Node:
             clock_ms=self._cluster_ms,
             identity=security.identity,
             tls=security.tls,
-            access=lambda: self.core.directory.metadata.access,
+            access=lambda: self.core.metadata.current.access,
             names=security.names,
             dependencies=self._dependencies,
             origins=config.http_origins,
@@ -558,7 +559,7 @@ class Node:
             self._addresses_until_ms = monotonic_ms() + ADDRESSES_KEPT_MS
         others = self._addresses_alive
         told = self._source.sample(others, min(len(others), GATEWAYS_TOLD_MAX))
-        metadata, sites = self.core.directory.metadata, self.core.directory.settings.sites
+        metadata, sites = self.core.metadata.current, self.core.metadata.settings.sites
         logins = providers(metadata.access, metadata.logins)
         return Dependencies(self._cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have)
 
@@ -610,6 +611,8 @@ class Node:
                     uploads_kept_ms=config.uploads_kept_s * 1000,
                 ),
                 cluster_id=self._cluster_id,
+                work=RecentWork(time.perf_counter, time.thread_time),
+                stuck_at=self._marker.stuck_at,
             )
         )
 
@@ -679,7 +682,7 @@ class Node:
             return None
         from cluster.node.tracing import Tracing
 
-        traces = self.core.directory.traces
+        traces = self.core.traces
         traces.since_ms = wall_ms()
         tracing = Tracing(self.config, traces, self._source, export)
         self.loop.on_turn.append(tracing.flush)
@@ -687,7 +690,7 @@ class Node:
 
     def _ready_for_clients(self) -> bool:
         """For load balancers: whether this node knows the cluster's decisions and reaches the leaders that clients need."""
-        return self.core.directory.metadata.version > 0 and not self.core.routes.unreachable_leaders.sends_away
+        return self.core.metadata.current.version > 0 and not self.core.routes.unreachable_leaders.sends_away
 
     async def _introduce_to(self, host: str, port: int) -> JoinAnswer:
         store, shown = self.core.liveness.store_id, self._security.shown if self._security is not None else None
@@ -740,7 +743,7 @@ class Node:
         listed = [register_message(initial_registration(each)) for each in self._cluster_file.first]
         factor = self._cluster_file.replication_factor
         payload = msgspec.json.encode({"shard_map": shard_map, "nodes": listed, "replication_factor": factor})
-        while self.core.directory.metadata.version == 0:
+        while self.core.metadata.current.version == 0:
             replica = self.core.replicas.get(SYSTEM_SHARD)
             if replica is not None and replica.serves:
                 operation = Operation(1, Kind.CREATE, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "", payload)

@@ -170,7 +170,7 @@ class NodeMetrics:
             "moot_memory_bytes": _bytes(usage.memory_mib),
             "moot_storage_memory_bytes": self._sources.storage_bytes(),
             "moot_memory_free_bytes": _bytes(usage.memory_free_mib),
-            "moot_spaces_exhausted": sum(lease.closed for lease in loop.core.directory.usage.leases.values()),
+            "moot_spaces_exhausted": sum(lease.closed for lease in loop.core.usage.leases.values()),
             **_archive(loop.core),
         }
 

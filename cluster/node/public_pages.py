@@ -13,7 +13,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.metadata_cache import MetadataCache
 
 SINCE_FORMAT: Final = 3
 """Nodes that do not know such pages cannot be in a cluster with code of this format."""
@@ -25,15 +25,15 @@ _OPTION: Final = re.compile(rb'^class\s[^:]{1,1000}\bpage\s*=|"page"\s*:\s*"stat
 class PublicPages:
     """bundle: the code with a hash, if it is on this node."""
 
-    def __init__(self, directory: Directory, bundle: Callable[[bytes], bytes | None]) -> None:
-        self._directory = directory
+    def __init__(self, metadata: MetadataCache, bundle: Callable[[bytes], bytes | None]) -> None:
+        self._metadata = metadata
         self._bundle = bundle
         self._known: OrderedDict[bytes, bool] = OrderedDict()
 
     def may_have(self, space: str) -> bool:
         """Whether code that documents of this space get has the option."""
-        known = self._directory.find_space(space)
-        if known is None or self._directory.metadata.bundle_format < SINCE_FORMAT:
+        known = self._metadata.find_space(space)
+        if known is None or self._metadata.current.bundle_format < SINCE_FORMAT:
             return False
         for deployment in reversed(known.walked):
             if not deployment.withdrawn:

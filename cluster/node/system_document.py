@@ -71,7 +71,7 @@ class SystemDocumentClient:
 
     def registered_node(self, name: str) -> RegisteredNode:
         """A node of the cluster, removed ones included. Raises UnknownNode; Unavailable before the registry exists."""
-        nodes = self._core.directory.metadata.nodes
+        nodes = self._core.metadata.current.nodes
         if not nodes:
             raise Unavailable("this cluster is just being made", retry_after_ms=500)
         return registry.get(nodes, name)
@@ -107,7 +107,7 @@ class SystemDocumentClient:
         Unavailable.
         """
         for _ in range(VERSION_POLLS_MAX):
-            if self._core.directory.metadata.version >= version:
+            if self._core.metadata.current.version >= version:
                 return
             await asyncio.sleep(VERSION_POLL_MS / 1000)
         raise Unavailable("it is decided, but this node has not learned of it yet", applied=Applied.YES, retry_after_ms=1000)

@@ -27,7 +27,7 @@ from cluster.restore.orphans import Forks, orphans_of, recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, Trail, entries_after, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
 from cluster.shardmap.map import Shard
 from cluster.storage.keys import INDEX_MAX

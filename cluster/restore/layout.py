@@ -24,7 +24,7 @@ from cluster.restore.catalog import Catalog
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.restore_source import RestoreSource, past_of
 from cluster.restore.sources import ArchivedRanges
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState, Shard
 
 

@@ -15,18 +15,24 @@ from cluster.access import SecretsInForce
 from cluster.archive.names import code_name
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.restore_source import RestoreSource
-from cluster.shard.apply.applier import Applier
+from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, Isolated
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import EVERYTHING_HELD, ClusterMetadata, Directory, Isolated
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.epochs import raise_epoch
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
@@ -112,11 +118,15 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
                 records.put_named(turn.batch, 0, name, body)
     engine.write(turn.take().batch)
     bundles = BundleStore(engine)
-    directory = Directory(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}, Files(engine))
-    cache = DocumentCache(records, directory, 0, bytes_max=MEMORY_BYTES, checkpoints=True)
+    programs, usage = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}), Usage()
+    metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
+    shared = ApplierDependencies(
+        metadata, programs, usage, RecentWork(), FairShareAccounting(), Traces(NodeId("")), _Unmarked(), b"", {}
+    )
+    cache = DocumentCache(records, programs, Files(engine), 0, bytes_max=MEMORY_BYTES, checkpoints=True)
     cache.lineage = past.lineage.until(past.point)
     history = HistoryStore(engine, SYSTEM_SHARD)
-    applier = Applier(SYSTEM_SHARD, cache, history, directory, _Unmarked(), lambda failure: None, AppliedDigest(past.point))
+    applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(past.point))
     found = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
     found.note(archive, None)
     for segment in past.entries:

@@ -46,7 +46,7 @@ from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record, waiting_of
 from cluster.shard.model.entries import FirstRow, decode_row, encode_row
 from cluster.shard.persistence.snapshot import ShardMetadata

@@ -13,25 +13,27 @@ from cluster.raft.core import Raft
 from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration
 from cluster.shard.amnesia import Amnesia
-from cluster.shard.apply.applier import Applier, HandlerFailure
-from cluster.shard.apply.runner import RunningMarker
+from cluster.shard.apply.applier import Applier, ApplierDependencies, HandlerFailure
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.isolations import Isolations
 from cluster.shard.members import Members
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.compilations import Compilations
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
-from cluster.shard.model.files import Upload
+from cluster.shard.model.files import Files, Upload
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.snapshot import StoredShard
-from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import Reader
+from cluster.shard.reads.reader import Reader, ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
+from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shardmap.map import Shard
 from cluster.storage.engine import Engine
 from cluster.storage.history import HistoryStore
@@ -46,17 +48,21 @@ if TYPE_CHECKING:
 class Dependencies:
     """What all replicas of a node share.
 
-    entropy: returns n bytes from the operating system. cache_bytes_max: per shard. checkpoints: False leaves records unwritten,
-    so that everything is replayed after a restart; measurements use that. commands_max: in one entry of the log. crowds: when
-    viewers are served together. power_lost_before: the newest boot generation that followed a power loss; 0 if none has.
+    cache_bytes_max: per shard. checkpoints: False leaves records unwritten, so that everything is replayed after a restart;
+    measurements use that. commands_max: in one entry of the log. crowds: when viewers are served together. power_lost_before:
+    the newest boot generation that followed a power loss; 0 if none has.
     """
 
     node: NodeId
     engine: Engine
-    directory: Directory
-    marker: RunningMarker
+    metadata: MetadataCache
+    programs: ProgramCache
+    files: Files
+    applier: ApplierDependencies
+    batcher: BatcherDependencies
+    reader: ReaderDependencies
+    tracker: TrackerDependencies
     random: random.Random
-    entropy: Callable[[int], bytes]
     raft: RaftConfig
     on_failure: Callable[[HandlerFailure], None]
     cache_bytes_max: int
@@ -72,12 +78,13 @@ class _Voters:
     them.
     """
 
-    __slots__ = ("_directory", "_members", "_raft")
+    __slots__ = ("_compilations", "_files", "_members", "_raft")
 
-    def __init__(self, raft: Raft, members: Members, directory: Directory) -> None:
+    def __init__(self, raft: Raft, members: Members, compilations: Compilations, files: Files) -> None:
         self._raft = raft
         self._members = members
-        self._directory = directory
+        self._compilations = compilations
+        self._files = files
 
     def _agree(self, has: Callable[[NodeId], bool]) -> bool:
         """In a joint configuration, both sets of voters need a quorum."""
@@ -90,15 +97,15 @@ class _Voters:
 
     def __call__(self, code_hash: bytes) -> bool:
         """Whether it has compiled some code."""
-        return self._agree(lambda node: self._directory.compilations.has(node, code_hash))
+        return self._agree(lambda node: self._compilations.has(node, code_hash))
 
     def hold(self, upload: str) -> bool:
         """See `Voters`."""
-        return self._agree(lambda node: self._directory.files.holds_it(node, upload))
+        return self._agree(lambda node: self._files.holds_it(node, upload))
 
     def do_not_know(self, upload: Upload) -> bool:
         """See `Voters`."""
-        return self._agree(lambda node: node in self._directory.files.unknown.get(upload, ()))
+        return self._agree(lambda node: node in self._files.unknown.get(upload, ()))
 
 
 def open_replica(
@@ -124,19 +131,20 @@ def open_replica(
     Raises StorageDamaged if the log cannot be read, or ends before the records: the replica may have acknowledged entries that
     it no longer has.
     """
-    around.directory.files.unread[shard.shard] = None
+    around.files.unread[shard.shard] = None
     log = ShardLog.open(around.engine, shard.shard)
     records = RecordStore(around.engine, shard.shard)
     cache = DocumentCache(
         records,
-        around.directory,
+        around.programs,
+        around.files,
         records.generation,
         bytes_max=around.cache_bytes_max,
         checkpoints=around.checkpoints,
         interval=(shard.start, shard.end),
     )
     history = HistoryStore(around.engine, shard.shard)
-    stored = StoredShard(records, history, log, cache)
+    stored = StoredShard(records, history, log, cache, around.programs, around.files)
     if (saved := max(cache.newest_saved, cache.written_through)) > stored.newest_entry:
         ends = f"the log of shard {shard.shard} ends at entry {log.last_index}"
         raise StorageDamaged(f"{ends}, but a record contains entry {saved}", shard=shard.shard)
@@ -159,13 +167,12 @@ def open_replica(
     )
     members.adopt(raft.committed_configuration)
     cache.lineage = raft.configuration_at(applied).lineage
-    voters = _Voters(raft, members, around.directory)
-    applier = Applier(shard.shard, cache, history, around.directory, around.marker, around.on_failure, AppliedDigest(applied))
-    report_failures = applier.report_read_failures  # one for all: each method that is taken from an object is a new one
-    cache.on_exports = report_failures
-    fanout = Fanout(report_failures, shard.shard, around.crowds, around.directory.work)
+    voters = _Voters(raft, members, around.programs.compilations, around.files)
+    applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
+    cache.observer = applier
+    fanout = Fanout(applier, shard.shard, around.crowds, around.reader.work)
     # In a restored cluster, histories begin with a base.
-    begins_late = around.directory.settings.cuts_history or raft.configuration.recovered
+    begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # whose history says who decided what
         stored.old_history = OldHistory(cache, history)
     return ShardReplica(
@@ -179,18 +186,14 @@ def open_replica(
         isolations=Isolations(records, log),
         amnesia=Amnesia(records, around.power_lost_before) if around.power_lost_before else None,
         cache=cache,
-        batcher=Batcher(
-            cache,
-            around.directory,
-            around.entropy,
-            around.commands_max,
-            voters,
-            around.on_failure,
-            voters,
-        ),
+        batcher=Batcher(cache, around.batcher, around.commands_max, voters, voters),
         applier=applier,
-        reader=Reader(cache, records, fanout, report_failures, voters),
+        reader=Reader(cache, records, fanout, around.reader, applier, voters),
         fanout=fanout,
+        metadata=around.metadata,
+        programs=around.programs,
+        files=around.files,
+        tracker=around.tracker,
         compaction=around.compaction,
         now_ms=now_ms,
         on_metadata=on_metadata,

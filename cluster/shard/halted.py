@@ -111,7 +111,7 @@ def isolating_entry(
     # The shard's time must not fall, and this leader has not applied the newest entries.
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))
     now_ms = next(entry_time_ms(payload) for payload in payloads if payload and payload[0] != SPLIT_MARK)
-    semantics = replica.cache.directory.semantics
+    semantics = replica.metadata.semantics
     return encode_entry(IsolatingEntry(semantics, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
 
 

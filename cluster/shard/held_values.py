@@ -17,6 +17,7 @@ from cluster.errors import CodeMissing
 from cluster.ids import DocumentId
 from cluster.shard.model.deployments import Plan
 from cluster.shard.model.document import decode_record
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import Piece
 from cluster.storage.keys import document_of, record_name
@@ -35,7 +36,8 @@ class HeldValues:
     whether the search has ended.
     """
 
-    def __init__(self, space: str, wanted: frozenset[str], plan: Plan) -> None:
+    def __init__(self, space: str, wanted: frozenset[str], plan: Plan, programs: ProgramCache) -> None:
+        self._programs = programs
         self.found: frozenset[str] = frozenset()
         self.complete = not wanted
         self._space = space
@@ -69,7 +71,7 @@ class HeldValues:
                 record = decode_record(body)
                 if not record.alive:
                     return
-                program = cache.directory.program(record.code_hash)
+                program = self._programs.get(record.code_hash)
                 instance = None if record.pack else program.load(document, record.state)
         except CodeMissing:
             self._give_up()

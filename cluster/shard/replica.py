@@ -44,10 +44,13 @@ from cluster.shard.leader_transfer import LeaderTransfer
 from cluster.shard.members import Members
 from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
+from cluster.shard.model.cluster_metadata import Isolated
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import Isolated
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.files import Files
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.parked import Parked
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
@@ -56,7 +59,7 @@ from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.totals import Totals
 from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
-from cluster.shard.request_tracker import RequestTracker
+from cluster.shard.request_tracker import RequestTracker, TrackerDependencies
 from cluster.shard.slewed_clock import SlewedClock
 from cluster.shard.split import Child, is_unconfirmed
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
@@ -75,6 +78,7 @@ class ShardReplica:
     __slots__ = (
         "_compact_looked_at",
         "_compaction",
+        "_files",
         "_leader_transfer",
         "_messages",
         "_must_campaign",
@@ -96,8 +100,10 @@ class ShardReplica:
         "log",
         "malformed_messages",
         "members",
+        "metadata",
         "node",
         "on_metadata",
+        "programs",
         "raft",
         "recent_leaders",
         "replay_to",
@@ -128,6 +134,10 @@ class ShardReplica:
         applier: Applier,
         reader: Reader,
         fanout: Fanout,
+        metadata: MetadataCache,
+        programs: ProgramCache,
+        files: Files,
+        tracker: TrackerDependencies,
         compaction: CompactionConfig,
         now_ms: float,
         on_metadata: Callable[[LiveDocument, ReadyBuilder], None] | None = None,
@@ -136,6 +146,9 @@ class ShardReplica:
         self.id: ShardId = shard.shard
         self.replica = replica
         self.node = node
+        self.metadata = metadata
+        self.programs = programs
+        self._files = files
         self.health = WELL.after(HealthEvent.STATE_UNREADABLE, stored.damaged) if stored.damaged else WELL
 
         self.raft = raft
@@ -169,7 +182,7 @@ class ShardReplica:
         self.applier = applier
         self.on_metadata = on_metadata
         clock = SlewedClock(stored.metadata().now_ms, now_ms)
-        self.request_tracker = RequestTracker(self, batcher, applier, reader, fanout, clock)
+        self.request_tracker = RequestTracker(self, batcher, applier, reader, fanout, clock, tracker)
 
         self._compaction = compaction
         self._compact_looked_at = self.applied
@@ -445,7 +458,7 @@ class ShardReplica:
             self._follow_isolations(effects, commit_before)
         if effects.configuration is not None:
             self._removed = self._removed | self.members.adopt(effects.configuration)
-            if self.cache.directory.compilations.voters_changed():
+            if self.programs.compilations.voters_changed():
                 self.cache.touch_watched(self.fanout.documents)
         for receiver, message in effects.send_now:
             node = self.members.node_of(receiver)
@@ -542,7 +555,7 @@ class ShardReplica:
     def stop(self, turn: ReadyBuilder) -> None:
         """Take this replica down: answer everybody who waits here. It must not be used afterwards."""
         self.health = self.health.after(HealthEvent.STOPPED)
-        self.cache.directory.files.replica_left = self.cache.directory.files.has_news = True
+        self._files.replica_left = self._files.has_news = True
         self.request_tracker.answer_all(turn)
         if self.archive is not None:
             self.archive.release()
@@ -687,8 +700,8 @@ class ShardReplica:
         """Replace this replica's state by the generation that was received. Apply continues after `meta`."""
         assert not self.leads, "a leader's state comes from its own log"
         self.split_staging = None  # it copied records that are replaced now
-        self.cache.directory.files.unread[self.id] = None
-        self.cache.directory.files.replica_left = self.cache.directory.files.has_news = True
+        self._files.unread[self.id] = None
+        self._files.replica_left = self._files.has_news = True
         self.stored.switch(meta, metadata, applied=self.applied, resets_log=resets_log, turn=turn)
         self.applied = meta.index
         if not resets_log:  # else Raft learns of it with the snapshot
@@ -717,7 +730,7 @@ class ShardReplica:
         Doubt withholds snapshots. And a voter that is away may have the only other copy of a new shard, or of code that this
         node lacks, in entries that it has not applied.
         """
-        seeks_code = self.id == SYSTEM_SHARD and self.cache.directory.seeks_code
+        seeks_code = self.id == SYSTEM_SHARD and self.programs.seeks_code
         return bool(self.cache.doubted) or seeks_code or is_unconfirmed(self)
 
     def compact(self, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -35,6 +36,9 @@ from cluster.shard.messages.ready import ITSELF, NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.fair_shares import FairShareAccounting
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
 from cluster.shard.proposals.admission import Admission
 from cluster.shard.proposals.alarms import Alarms
@@ -65,6 +69,19 @@ QUICK_MS = 5.0
 """An entry with few commands that took no longer costs nobody anything."""
 
 
+@dataclass(frozen=True, slots=True)
+class TrackerDependencies:
+    """The node-wide collaborators of `RequestTracker`, and of the alarms and asks that it creates on a leader.
+
+    One instance serves all replicas of a node, so an idle shard pays for one reference.
+    """
+
+    metadata: MetadataCache
+    usage: Usage
+    shares: FairShareAccounting
+    traces: Traces
+
+
 class RequestTracker:
     """The operations of one replica's clients.
 
@@ -88,6 +105,7 @@ class RequestTracker:
         "_reader",
         "_reads",
         "_replica",
+        "_shared",
         "clock",
         "cold_storage",
         "leader_tasks",
@@ -102,7 +120,9 @@ class RequestTracker:
         reader: Reader,
         fanout: Fanout,
         clock: SlewedClock,
+        shared: TrackerDependencies,
     ) -> None:
+        self._shared = shared
         self._replica = replica
         self._asks: Asks | None = None
         """Exists while this replica leads and a worker has come."""
@@ -232,11 +252,6 @@ class RequestTracker:
         return alarms is not None and alarms.unread and self._replica.serves and self._replica.health.may_propose
 
     @property
-    def _shares(self) -> FairShareAccounting:
-        """What everybody has cost this node."""
-        return self._batcher.directory.shares
-
-    @property
     def _admission(self) -> Admission | None:
         """See InflightProposals."""
         return self._proposals.admission
@@ -265,7 +280,7 @@ class RequestTracker:
     def lead(self, term: Term) -> None:
         """This replica leads and has applied an entry of its term."""
         self.led_term = self._reader.term = term
-        self.leader_tasks = LeaderTasks(self._batcher.cache, self._replica.raft.term)
+        self.leader_tasks = self._new_leader_tasks()
 
     def stop_leading(self) -> None:
         """Leadership ended, or a new term of it begins. Commands are refused until `lead`."""
@@ -397,7 +412,7 @@ class RequestTracker:
                 self._asks.refused(stream, operation, time_ms, turn)
             return
         if self._asks is None:
-            self._asks = Asks(self._batcher.cache)
+            self._asks = Asks(self._batcher.cache, self._shared.metadata, self._shared.usage, self._shared.traces)
         self._asks.run(stream, operation, time_ms, turn)
 
     def workers(self, wall_ms: float) -> dict[QueueName, Progress]:
@@ -524,7 +539,7 @@ class RequestTracker:
             self._note_proposed(Proposed(LogIndex(ticket.first + place), ticket.term, origins, commands))
         if self._admission is not None:
             self._admission.proposed(ticket.last)
-        traces = self._batcher.directory.traces
+        traces = self._shared.traces
         if traces.encoded:
             places = self._replica.raft.configuration.places
             traces.proposed(self._replica.id, ticket, [commands for _, _, commands in entries], [node for _, node in places])
@@ -550,7 +565,7 @@ class RequestTracker:
     def _get_admission(self) -> Admission:
         proposals = self._get_proposals()
         if proposals.admission is None:
-            proposals.admission = Admission(self._shares)
+            proposals.admission = Admission(self._shared.shares)
         return proposals.admission
 
     def _take_waiting(self) -> list[tuple[StreamKey, list[Operation]]]:
@@ -596,7 +611,7 @@ class RequestTracker:
         proposed = self._proposals.at(index)
         assert proposed is None or proposed.term == term, "what this leader proposed is what was committed"
         if proposed is not None:
-            self._shares.began_ms = self._shares.clock()
+            self._shared.shares.began_ms = self._shared.shares.clock()
         return proposed
 
     def applied(self, proposed: Proposed, turn: ReadyBuilder) -> None:
@@ -618,7 +633,7 @@ class RequestTracker:
 
     def _account_for(self, commands: list[LogCommand]) -> None:
         """Charge those who sent the commands that were just applied."""
-        shares, admission = self._shares, self._admission
+        shares, admission = self._shared.shares, self._admission
         now_ms = shares.clock()
         took_ms = now_ms - shares.began_ms
         quick = took_ms < QUICK_MS and len(commands) <= FEW and (admission is None or admission.calm(now_ms))
@@ -636,6 +651,10 @@ class RequestTracker:
                 self._batcher.cache.touch(live.id)  # it may be thawed, and have missed new code while it was frozen
             if self._asks is not None:
                 self._asks.changed(live, self.time_ms, turn)
+
+    def _new_leader_tasks(self) -> LeaderTasks:
+        cache = self._batcher.cache
+        return LeaderTasks(cache, self._replica.raft.term, Alarms(cache, self._shared.metadata, self._shared.usage))
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:
         """A document was used or changed: see what is to be done for it."""
@@ -690,7 +709,7 @@ class RequestTracker:
         again = [(stream, [operation]) for stream, operation in waited]
         if again and self._admission is not None:
             commands = [asked for asked in again if asked[1][0].kind in COMMAND_KINDS]
-            self._admission.put_back(commands, self._shares.clock())
+            self._admission.put_back(commands, self._shared.shares.clock())
             again = [asked for asked in again if asked[1][0].kind not in COMMAND_KINDS]
         if again:
             self._arrived = [*again, *self._arrived]
@@ -947,7 +966,7 @@ class RequestTracker:
         self._batcher.reset()
         self._proposals.lose(turn)
         if self.leader_tasks is not None:
-            self.leader_tasks = LeaderTasks(self._batcher.cache, self._replica.raft.term)  # it still leads, and may serve again
+            self.leader_tasks = self._new_leader_tasks()  # it still leads, and may serve again
         if self._asks is not None:
             self._asks.end(failure_of(self._not_leader()), turn)
             self._asks = None

@@ -122,7 +122,7 @@ def is_unconfirmed(replica: ShardReplica) -> bool:
     The new shard may be on one node alone then. A majority has the entry, but those who have not applied it would skip it by a
     snapshot. So every log keeps the entry meanwhile: none is cut, and no snapshot makes one begin behind it.
     """
-    decided, end = replica.cache.directory.metadata.shard_map, replica.cache.interval[1]
+    decided, end = replica.metadata.current.shard_map, replica.cache.interval[1]
     if replica.id == SYSTEM_SHARD or end == HASH_SPACE:
         return False
     if decided is None:  # this node was away since the cluster began

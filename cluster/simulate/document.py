@@ -176,7 +176,7 @@ class Simulation:
         before = self._program
         if before is not None and before.code_hash != program.code_hash:
             if program.declaration.version == before.declaration.version and not keeps_state(before, program):
-                deployed = self._node.core.directory.space(self.space)
+                deployed = self._node.core.metadata.space(self.space)
                 raise version_stands(deployed, program.declaration.version, file=author_file(program))
             try:
                 check_successor([before], program, clients=None if force else before)

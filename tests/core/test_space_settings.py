@@ -51,8 +51,8 @@ class Pads:
         self.settle()
 
     def settle(self) -> None:
-        version = self.world.leader_of(ShardId(0)).directory.metadata.version
-        self.world.run_until(lambda: all(node.directory.metadata.version >= version for node in self.world.nodes.values()))
+        version = self.world.leader_of(ShardId(0)).core.metadata.current.version
+        self.world.run_until(lambda: all(node.core.metadata.current.version >= version for node in self.world.nodes.values()))
 
     def send(self, channel: str, space: str = "mine", **payload: object) -> str:
         """The limit that a message has exceeded; empty if it ran."""

@@ -54,8 +54,8 @@ def disable(node: SimulatedNode) -> ShardReplica:
     replica.save_all(node.core._turn)
     node.world.run(5)
     replica.cache._documents.clear()
-    node.directory._programs.clear()
-    node.directory._loader = UnfitLoader()  # type: ignore[assignment]
+    node.core.programs._programs.clear()
+    node.core.programs._loader = UnfitLoader()  # type: ignore[assignment]
     return replica
 
 
@@ -177,8 +177,8 @@ def test_a_leader_that_cannot_run_the_code_of_an_aggregate_hands_over(work: str,
     world = started()
     leader = world.leader("a")
     replica = disable(leader)
-    monkeypatch.setattr(Totals, work, lambda totals, *given: totals._begin(leader.directory.space("tally")))
-    replica.cache.totals = Totals(replica.cache, replica.cache._records)
+    monkeypatch.setattr(Totals, work, lambda totals, *given: totals._begin(leader.core.metadata.space("tally")))
+    replica.cache.totals = Totals(replica.cache, replica.cache._records, replica.metadata, replica.programs, float, set())
     replica.cache.totals._awaited = work == "count_on"
     leader.core._schedule.ready[SHARD] = leader.core._schedule.untidy[SHARD] = None
     world.run_until(lambda: leads(world) not in ([], [leader.name]))

@@ -25,7 +25,6 @@ from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.system.program import OPERATOR
@@ -143,9 +142,9 @@ class Client:
         """Give a space this code, and wait until every running node knows it."""
         reply = self.decide("deploy", space=space, bundle=base64.b64encode(bundle).decode(), **more)
         assert reply.failure is None, reply.failure
-        directories = [node.directory for node in self.world.nodes.values() if node.up]
-        version = max(directory.metadata.version for directory in directories)
-        self.world.run_until(lambda: all(directory.metadata.version >= version for directory in directories))
+        caches = [node.core.metadata for node in self.world.nodes.values() if node.up]
+        version = max(cache.current.version for cache in caches)
+        self.world.run_until(lambda: all(cache.current.version >= version for cache in caches))
 
 
 class SimulatedNode:
@@ -212,10 +211,6 @@ class SimulatedNode:
             if other.up and other is not self:
                 self.core.on_connected(other.name, world.now_ms)
                 other.core.on_connected(self.name, world.now_ms)
-
-    @property
-    def directory(self) -> Directory:
-        return self.core.directory
 
     def crash(self, *, lose_unsynced: bool = True, keep_batches: int = 0, refused: bool = True) -> None:
         """End the process. The first `keep_batches` unsynced batches survive."""
@@ -337,8 +332,8 @@ class World:
         store = self.random.randbytes(16)
         fields = {**self.listed(number), "directory": store.hex()}
         assert client.decide("node", **fields).failure is None
-        self.run_until(lambda: registry.find(client.node.directory.metadata.nodes, name) is not None)
-        node_metadata.begin_joined(node.engine, store, client.node.directory.encode())
+        self.run_until(lambda: registry.find(client.node.core.metadata.current.nodes, name) is not None)
+        node_metadata.begin_joined(node.engine, store, client.node.core.metadata.encode())
         self.names.append(number)
         self.nodes[number] = node
         node.boot()

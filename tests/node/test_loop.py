@@ -36,7 +36,7 @@ ROOMY = DiskSpace(NodeId("n1"), lambda _: 0, 0)
 def quiet_core(**more: object) -> MagicMock:
     """A pump that has nothing to do."""
     core = MagicMock(busy=False, needs_sync=False, control=[], leader_changes=[], fenced="", deadline_ms=math.inf, **more)
-    core.liveness.round = core.directory.metadata.version = 0
+    core.liveness.round = core.metadata.current.version = 0
     core.divergences.reports.news = []
     core.has_unwritten = False
     return core

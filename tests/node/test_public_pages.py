@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from cluster.node.public_pages import PublicPages
 from cluster.shard.model.deployments import Deployment, Plan, Space, space_of
-from cluster.shard.model.directory import Directory
 
 OPEN = b"class Kanban(\n    Document,\n    version=2,\n    page = 'static/index.html',\n):\n    pass\n"
 MANIFEST = b'{"document": "Kanban", "page": "static/index.html", "gate": "anyone"}'
@@ -22,8 +21,8 @@ def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
     for each in deployments[1:]:
         space = space.deployed(each)
     spaces: dict[str, Space] = {"kanban": space}
-    directory: Any = SimpleNamespace(find_space=spaces.get, metadata=SimpleNamespace(bundle_format=bundle_format))
-    pages = PublicPages(cast(Directory, directory), {b"open": OPEN, b"manifest": MANIFEST, b"closed": CLOSED}.get)
+    metadata: Any = SimpleNamespace(find_space=spaces.get, current=SimpleNamespace(bundle_format=bundle_format))
+    pages = PublicPages(metadata, {b"open": OPEN, b"manifest": MANIFEST, b"closed": CLOSED}.get)
     assert not pages.may_have("other")
     return pages.may_have("kanban")
 

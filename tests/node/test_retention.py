@@ -123,7 +123,7 @@ def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """One document rests from the first day on, the others are used each day and left to the archive again."""
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=200, base_every_ms=500, cold_after_ms=1_000, cold_bytes_min=0)
     world, store, client = started(cold, cluster_id=bytes.fromhex(CLUSTER))
     for key in "bcdefg":

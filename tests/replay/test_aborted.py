@@ -57,7 +57,7 @@ class Node:
 
     def deploy(self, step):
         self.node.deploy(BELL.space, self.bundle(step))
-        return self.node.core.directory.space(BELL.space).code_hash
+        return self.node.core.metadata.space(BELL.space).code_hash
 
     def send(self, channel):
         stream = self.node.open_stream(lambda events: None)

@@ -270,7 +270,7 @@ def test_an_unannounced_shard_of_which_only_a_base_arrived_is_reported() -> None
 
 @pytest.mark.parametrize("erased", ["target", "sender"])
 def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     bank = Bank()
     a, b = bank.a, bank.b
     last = bank.open(a, b).archived(a)
@@ -289,7 +289,7 @@ def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, mo
 
 @pytest.mark.parametrize("split", [False, True])
 def test_the_cut_does_not_cost_a_document_whose_history_was_erased(monkeypatch: pytest.MonkeyPatch, *, split: bool) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     bank = Bank()
     a, b = bank.a, bank.b
     last = bank.open(a, b).archived(a)

@@ -60,7 +60,7 @@ def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:
 @pytest.fixture
 def shelved(monkeypatch: pytest.MonkeyPatch) -> Store:
     """The majority has shelved tally/a while n1 was cut off."""
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, store, client = started(COLD)
     assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None
     store.run(200)
@@ -91,7 +91,7 @@ def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable
 
 
 def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     monkeypatch.setattr("cluster.core.archiving.packing.pack_name", lambda *parts: pack_name(*parts).rpartition("-")[0])
     world, store, client = started(COLD)
     earlier = world.records("a")[0]

@@ -35,7 +35,7 @@ LOW, HIGH = KEYS[0], KEYS[-1]
 
 @pytest.fixture(autouse=True)
 def _one_release_and_no_old_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     send = World.send  # a restored world has none of the old nodes
     monkeypatch.setattr(World, "send", lambda self, one, to, *rest: to not in self.nodes or send(self, one, to, *rest))
 

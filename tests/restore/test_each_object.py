@@ -38,7 +38,7 @@ STRIDE = 5
 def written() -> Iterator[Store]:
     """An archive with the whole log, a split, several bases of each shard, packs, and entries after the newest bases."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+        patch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
         send = World.send  # a restored world has none of the old nodes
         patch.setattr(World, "send", lambda self, one, to, *rest: to not in self.nodes or send(self, one, to, *rest))
         world, client = tallies(*STATE, nodes=3, shards=1, registry=True, core=CoreConfig(archive=COLD))

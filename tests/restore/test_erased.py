@@ -46,7 +46,7 @@ def told(config: ArchiveConfig) -> tuple[World, Store, Client]:
 
 @pytest.fixture(autouse=True)
 def _no_older_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
 
 
 def total(world: World, key: str) -> object:

@@ -212,7 +212,7 @@ def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed(
     seen = world.client(NODE).insist(Kind.SEND, "a", "add", {"amount": 77})
     after = restored(store)
     assert 1 << 32 < seen.epoch < after.client().insist(Kind.SEND, "a", "add", {"amount": 5}).epoch < 1 << 53
-    assert after.nodes[NODE].directory.metadata.protocol == 4
+    assert after.nodes[NODE].core.metadata.current.protocol == 4
 
 
 def test_only_objects_with_line_numbers_have_format_2() -> None:

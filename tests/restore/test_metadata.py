@@ -7,7 +7,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.restore.metadata import restored_metadata
 from cluster.restore.restore_source import LogSegment, RestoreSource
-from cluster.shard.model.directory import ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shardmap.map import MapState, Placement, bootstrap
 from cluster.shardmap.nodes import PlacementSettings, RegisteredNode, Standing
 

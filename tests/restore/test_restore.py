@@ -75,7 +75,7 @@ def recover_from_the_first(world, store) -> None:
 def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some are shelved in a base, others by the entries behind it. Their last commands had left the disks, too."""
     monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=1_000, cold_bytes_min=0)
     world, store, client = started(cold, history_ms=500)
     fill(client, store, 2)
@@ -267,7 +267,7 @@ def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
     assert after.shards == 2
     assert {key: record(after, key) for key in KEYS} == before
     assert not record(after, "new").alive
-    assert [space.deployments for space in after.nodes[NODE].directory.metadata.spaces] == [1]
+    assert [space.deployments for space in after.nodes[NODE].core.metadata.current.spaces] == [1]
     assert after.client().insist(Kind.SEND, "a", "add", {"amount": 1}).epoch == restored_epochs(store) + 1, (
         "later than all that anybody saw"
     )

@@ -19,8 +19,8 @@ from cluster.session.operations import Failure, Operation, Reply
 from cluster.shard.apply.answers import Origin
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Deployment, Space
-from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import Lease
 from cluster.shard.system.program import bundle_hash
@@ -175,7 +175,9 @@ class Shard(TallyLoader):
         before = self.parts
         before.save_all()
         self.parts = Parts(before.engine, loader=self)
-        self.parts.batcher.upgrades = Upgrades(self.parts.directory, lambda code: self.compiled or code != _NATIVE)
+        self.parts.batcher.upgrades = Upgrades(
+            self.parts.metadata, self.parts.programs, lambda code: self.compiled or code != _NATIVE
+        )
         self.compiled = False
         self.parts.index, self.parts.now_ms = before.index, before.now_ms
         self._learn(max(1, len(self.spaces) - behind))
@@ -185,11 +187,11 @@ class Shard(TallyLoader):
         self._learn(len(self.spaces))
 
     def _learn(self, count: int) -> None:
-        self.parts.directory.absorb(ClusterMetadata(count, None, (self.spaces[count - 1],)))
+        self.parts.metadata.absorb(ClusterMetadata(count, None, (self.spaces[count - 1],)))
 
     def toggle_balance(self) -> None:
         """It is used up, or paid again."""
-        leases = self.parts.directory.usage.leases
+        leases = self.parts.usage.leases
         if leases.pop("tally", None) is None:
             lease = leases["tally"] = Lease()
             lease.limited, lease.empty_at = True, 0

@@ -26,15 +26,21 @@ from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.poison import PageMarker
-from cluster.shard.apply.applier import Applier
+from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import ClusterMetadata, Directory
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.system.program import bundle_hash
+from cluster.shard.system.program import SYSTEM_CODE, bundle_hash
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch
 from cluster.storage.history import HistoryStore
@@ -58,12 +64,16 @@ class Shard:
         bundles, batch = BundleStore(engine), Batch()
         bundles.put(batch, CODE_HASH, CODE)
         engine.write(batch)
-        metadata = Directory(bundles, BundleLoader(), {}, Files(engine))
+        programs, usage = ProgramCache(bundles, BundleLoader(), {}), Usage()
+        metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
         metadata.absorb(ClusterMetadata(1, None, (Space("counter", CODE_HASH, 1, "operator@moot", 0),)))
         records = RecordStore(engine, shard)
-        self._cache = DocumentCache(records, metadata, records.generation, bytes_max=1 << 30, checkpoints=True)
+        self._cache = DocumentCache(records, programs, Files(engine), records.generation, bytes_max=1 << 30, checkpoints=True)
         history = HistoryStore(engine, shard)
-        self._applier = Applier(shard, self._cache, history, metadata, marker, print, AppliedDigest(LogIndex(0)))
+        shared = ApplierDependencies(
+            metadata, programs, usage, RecentWork(), FairShareAccounting(), Traces(NodeId("n1")), marker, b"", {}
+        )
+        self._applier = Applier(shard, self._cache, history, shared, print, AppliedDigest(LogIndex(0)))
         self._index = 0
         self._sent: dict[int, int] = {}
 

@@ -4,6 +4,7 @@ viewers."""
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, TypedDict, Unpack
 
 import msgspec
@@ -11,19 +12,28 @@ import msgspec
 from cluster.documents.runtime import UPGRADE_CHANNEL
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.session.operations import Delta, Kind, Operation, Reply
-from cluster.shard.apply.applier import Applier, HandlerFailure
+from cluster.shard.apply.applier import Applier, ApplierDependencies, HandlerFailure
 from cluster.shard.apply.upgrades import UpgradeOrder
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.digest import AppliedDigest
-from cluster.shard.model.directory import ClusterMetadata, Directory
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.uploads import Uploads
+from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
+from cluster.shard.proposals.uploaded_files import UploadedFiles
+from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import Reader, Unanswered
+from cluster.shard.reads.reader import Reader, ReaderDependencies, Unanswered
 from cluster.shard.system.program import SYSTEM_CODE, SystemProgram, bundle_hash
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch
@@ -65,19 +75,28 @@ class Parts:
         if with_code and self.bundles.get(TALLY) is None:
             self.store_code(BUNDLE)
         loader = loader or TallyLoader()
-        self.directory = Directory(self.bundles, loader, {SYSTEM_CODE: SystemProgram(loader, self.bundles)}, Files(self.engine))
-        self.directory.absorb(ClusterMetadata(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
+        self.programs = ProgramCache(self.bundles, loader, {SYSTEM_CODE: SystemProgram(loader, self.bundles)})
+        self.files, self.usage, self.traces = Files(self.engine), Usage(), Traces(NodeId("n1"))
+        self.metadata = MetadataCache(SYSTEM_CODE, self.usage, self.programs.compilations)
+        self.metadata.absorb(ClusterMetadata(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
         self.records = RecordStore(self.engine, SHARD)
         generation = self.records.generation
-        self.cache = DocumentCache(self.records, self.directory, generation, bytes_max=bytes_max, checkpoints=checkpoints)
+        self.cache = DocumentCache(
+            self.records, self.programs, self.files, generation, bytes_max=bytes_max, checkpoints=checkpoints
+        )
         self.history = HistoryStore(self.engine, SHARD)
         self.failures: list[HandlerFailure] = []
-        self.applier = Applier(
-            SHARD, self.cache, self.history, self.directory, Marker(), self.failures.append, AppliedDigest(LogIndex(0))
+        metadata, programs, work = self.metadata, self.programs, RecentWork()
+        uploaded_files = partial(UploadedFiles, self.files, Uploads(self.files), self.usage, metadata.settings)
+        applying = ApplierDependencies(
+            metadata, programs, self.usage, work, FairShareAccounting(), self.traces, Marker(), b"", {}
         )
+        reading = ReaderDependencies(metadata, programs, work, uploaded_files, GRACE_MS, float)
+        batching = BatcherDependencies(metadata, programs, self.usage, self.traces, uploaded_files, bytes, self.failures.append)
+        self.applier = Applier(SHARD, self.cache, self.history, applying, self.failures.append, AppliedDigest(LogIndex(0)))
         self.fanout = Fanout()
-        self.reader = Reader(self.cache, self.records, self.fanout)
-        self.batcher = Batcher(self.cache, self.directory, bytes, on_failure=self.failures.append)
+        self.reader = Reader(self.cache, self.records, self.fanout, reading)
+        self.batcher = Batcher(self.cache, batching)
         self.index = 0
         self.now_ms = 1_000
 

@@ -301,7 +301,7 @@ EARLIER_PLACES = {
     "cluster.shard.apply.thaws": "cluster.shard.thawing",
     "cluster.shard.apply.upgrades": "cluster.shard.upgrades",
     "cluster.shard.messages.ready": "cluster.shard.turn",
-    "cluster.shard.model.directory": "cluster.shard.directory",
+    "cluster.shard.model.cluster_metadata": "cluster.shard.directory",
     "cluster.shard.model.document": "cluster.shard.document",
     "cluster.shard.model.entries": "cluster.shard.commands",
     "cluster.shard.model.entries:SplitEntry": "cluster.shard.commands:Division",
@@ -637,7 +637,7 @@ def _secure() -> Iterator[Format]:
 def formats() -> list[Format]:
     """All of them."""
     entries, configuration = "cluster.shard.model.entries", "cluster.raft.configuration"
-    metadata = at("cluster.shard.model.directory:ClusterMetadata")
+    metadata = at("cluster.shard.model.cluster_metadata:ClusterMetadata")
     return [
         _frames("liveness", "cluster.core.liveness:LivenessMessage"),
         _frames("raft", "cluster.shard.messages.ready:RaftLaneItem"),

@@ -49,7 +49,7 @@ class SimulatedAdmin:
         self.loop.handled = (ClusterError,)
         self.service = AdminService(
             AdminContext(
-                cluster_id=node.core.directory.cluster_id.hex(),
+                cluster_id=node.core.cluster_id.hex(),
                 loop=self,
                 code=cast(CodeAnalysis, None),  # only deployments use it, and they go to the system document directly
                 engine=node.disk,

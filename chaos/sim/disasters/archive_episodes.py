@@ -462,7 +462,7 @@ def _run_retention_days_later(stage: Stage) -> None:
     """
     world, store = stage.world, _store(stage)
     cores = [node.core for node in world.machines.existing if node.up]
-    known = max([KnownHistory.of(core.router.map.state, core.directory.metadata) for core in cores])
+    known = max([KnownHistory.of(core.router.map.state, core.metadata.current) for core in cores])
     for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated and name.startswith(LOGS):
             cluster = world.machines.cluster.hex()

@@ -237,7 +237,7 @@ async def survivor_without_code(stage: Stage) -> None:
     survivor = stage.world.nodes[N1]
     survivor.core.save_records(SYSTEM_SHARD)  # a replay of the deployment would store the code again
     await stage.housekeep()
-    for code_hash in sorted(survivor.core.directory.codes):
+    for code_hash in sorted(survivor.core.metadata.codes):
         survivor.disk.flip_bit(Family.BUNDLES, stage.world.streams.named("rot/code"), [code_hash])
     stage.restart(N1)
     await stage.write()  # before new nodes get the code from the log

@@ -66,7 +66,7 @@ async def _name_file(stage: Stage) -> None:
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await hang_picture(stage)
     node = stage.world.nodes[N1]
-    await until(lambda: node.core.directory.files.has(HASH) and node.core.replicas[FIRST].stored.names_file(HASH))
+    await until(lambda: node.core.files.has(HASH) and node.core.replicas[FIRST].stored.names_file(HASH))
     await stage.housekeep()
 
 
@@ -74,7 +74,7 @@ async def _wait_an_hour(stage: Stage) -> None:
     """N1 looks at all of its files, as it does an hour after a replica has stopped. The upload's promise has long ended."""
 
     def look(core: NodeCore, now_ms: float) -> None:
-        files = core.directory.files
+        files = core.files
         for hold in list(files.holds.values()):
             files.release(hold, core._turn.batch, doubted=False)
         files.replica_left, files.has_news = False, True
@@ -83,5 +83,5 @@ async def _wait_an_hour(stage: Stage) -> None:
     node = stage.world.nodes[N1]
     node.ask(look)
     await asyncio.sleep(LOOK_S)
-    if not node.core.directory.files.has(HASH):
+    if not node.core.files.has(HASH):
         raise Violation("losses", "a survivor has erased a large file that its documents need after the recovery")

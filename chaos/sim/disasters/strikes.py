@@ -149,7 +149,7 @@ class Strikes:
         cluster = self._machines.cluster
 
         def removed() -> bool:
-            known = [each.core.directory.metadata.nodes for each in self._machines.existing if each.up]
+            known = [each.core.metadata.current.nodes for each in self._machines.existing if each.up]
             return bool(known) and all(any(each.node == node.name and not each.belongs for each in nodes) for nodes in known)
 
         await until(removed)

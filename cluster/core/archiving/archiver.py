@@ -46,6 +46,7 @@ from cluster.placement.recovery_sources import has_quorum
 from cluster.shard.archived import Archived, Backlog, LogHold, marked
 from cluster.shard.messages.ready import ArchivedItem
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
+from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
 
 FIRST_BYTES: Final = 4 * 1024
@@ -62,17 +63,19 @@ class Archiver:
     def __init__(
         self,
         context: CoreContext,
+        files: Files,
         config: ArchiveConfig,
         boot: int,
         bundle: Callable[[bytes], bytes | None],
         entropy: Callable[[int], bytes],
     ) -> None:
+        self._files = files
         self._context = context
         self._config = config
         self._backlog = Backlog()
         self.knows_archive: Callable[[NodeId], bool] = lambda node: True
         self.gaps = 0
-        cluster = context.directory.cluster_id.hex()
+        cluster = context.cluster_id.hex()
         self.uploads = Uploads()
         self.downloads = Downloads()
         own = Upload(node_name(context.node), partial(seal, cluster, 0, context.liveness.store_id, []))
@@ -84,14 +87,15 @@ class Archiver:
         self._unseen: list[ShardId] = []
         """Shards that have not been looked at since the archive was identified."""
         self._lost_packs = LostPacks(cluster, self.downloads)
-        self._metadata = NeededMetadata(context.directory)
-        code = self._code = CodeShipper(cluster, bundle, context.directory.missing, self.uploads, self.downloads)
-        self._auditor = Auditor(context, self.downloads, self._intact, self._lost)
+        self._metadata = NeededMetadata(context.metadata)
+        code = self._code = CodeShipper(cluster, bundle, context.programs.missing, self.uploads, self.downloads)
+        self._auditor = Auditor(context, files, self.downloads, self._intact, self._lost)
         self._scrubber = Scrubber(context, self.downloads, self._lost)
         self._logs = LogShipper(
             context.node,
             boot,
-            context.directory,
+            context.metadata,
+            context.cluster_id,
             context.replicas,
             self.uploads,
             self._arrived,
@@ -104,11 +108,11 @@ class Archiver:
         self._bases = BaseWriter(
             context, config, boot, code, self.uploads, self._lost_packs, self._written, self._lost, self._logs.hurry
         )
-        self.history = HistoryShipper(context.directory, context.node, boot, self.uploads, config.kept_ms)
+        self.history = HistoryShipper(context.metadata, context.cluster_id, context.node, boot, self.uploads, config.kept_ms)
         self.files = FileShipper(
-            context, self.uploads, self.downloads, config.file_bytes_per_second, config.kept_ms, self._files_checked
+            context, files, self.uploads, self.downloads, config.file_bytes_per_second, config.kept_ms, self._files_checked
         )
-        self._lost_files = LostFiles(context, self.downloads, config.file_bytes_per_second)
+        self._lost_files = LostFiles(context, files, self.downloads, config.file_bytes_per_second)
         self._archiving: dict[NodeId, bytes] = {}
         """The id of the archive that each other node has last reported, since it connected."""
         self._fetcher = Fetcher(context, self.downloads, self._pack_lost)
@@ -152,7 +156,7 @@ class Archiver:
         """What is known of a shard is not true of this store. The marks stay: they are about the log."""
         has_files = True
         with suppress(StorageDamaged):
-            has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._context.directory.files.store.hashes())
+            has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._files.store.hashes())
         before = hold.archived
         anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
         # Entries that this archive has lost cannot be shipped again if the log is cut. Erasures may be among them.
@@ -204,7 +208,7 @@ class Archiver:
             self.history.start_over()
             self._unseen = list(self._context.replicas)
         self._code.ship(self._logs.overdue)
-        self._code.audit(self._context.directory.codes)
+        self._code.audit(self._context.metadata.codes)
         self._auditor.begin_round()
         if not is_new:  # `Archived` may still be about another archive
             self._scrubber.begin_round(now_ms)

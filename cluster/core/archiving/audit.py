@@ -36,6 +36,7 @@ from cluster.core.context import CoreContext
 from cluster.errors import ArchiveDamaged, StorageDamaged
 from cluster.ids import ShardId, Term
 from cluster.shard.archived import Archived
+from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
 
 SHARDS_PER_ROUND: Final = 4
@@ -84,10 +85,12 @@ class Auditor:
     def __init__(
         self,
         context: CoreContext,
+        files: Files,
         downloads: Downloads,
         intact: Callable[[ShardReplica, Archived], None],
         lost: Callable[[ShardReplica, float], None],
     ) -> None:
+        self._files = files
         self._context = context
         self._downloads = downloads
         self._intact = intact
@@ -185,7 +188,7 @@ class Auditor:
             for name in audit.archived.audited_logs:
                 self._ask(audit, Download.presence(name), bool)
             if audit.archived.base and (base := parse_base_name(audit.archived.base_folder)) is not None:
-                decode = partial(decode_end, cluster=self._context.directory.cluster_id.hex(), base=base)
+                decode = partial(decode_end, cluster=self._context.cluster_id.hex(), base=base)
                 self._ask(audit, Download(base.end, decode), partial(self._follow_end, audit, base))
             if audit.archived.files_checked:
                 self._sample_files(audit)
@@ -208,7 +211,7 @@ class Auditor:
         with suppress(StorageDamaged):  # the next base finds that too, and another replica leads
             named, progress.files_after = audit.replica.stored.named_files(progress.files_after, FILES_PER_AUDIT)
             for hash in named:
-                file = self._context.directory.files.store.find(hash)
+                file = self._files.store.find(hash)
                 if file is not None and file.archived:
                     self._ask(audit, Download.listing(f"{FILES}{hash}/"), partial(has_pieces, file))
 

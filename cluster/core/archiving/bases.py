@@ -131,7 +131,7 @@ class BaseWriter:
     ) -> None:
         self._context = context
         self._boot = boot
-        self._cluster = context.directory.cluster_id.hex()
+        self._cluster = context.cluster_id.hex()
         self._uploads = uploads
         self._lost_packs = lost_packs
         self._written = written
@@ -311,7 +311,7 @@ class BaseWriter:
     def _hand_out(self, base: Base) -> None:
         """The next object is full."""
         place = (base.name, base.objects)
-        encode = partial(encode_records, self._cluster, self._context.directory.semantics, *place, base.records, base.rows)
+        encode = partial(encode_records, self._cluster, self._context.metadata.semantics, *place, base.records, base.rows)
         base.objects += 1
         base.on_its_way += 1
         base.records, base.rows, base.size = [], [], 0
@@ -329,7 +329,7 @@ class BaseWriter:
             self._hurry_log(now_ms)  # the bases of other shards wait for this one
             return
         if base.name.shard == SYSTEM_SHARD:
-            base.codes |= self._context.directory.codes | self._code.at_hand(self._context.directory.metadata.parts)
+            base.codes |= self._context.metadata.codes | self._code.at_hand(self._context.metadata.current.parts)
         if self._code.ship(base.codes):
             lineage = base.replica.raft.configuration.lineage
             end = BaseEnd(
@@ -346,7 +346,7 @@ class BaseWriter:
             base.on_its_way = 1
             self._due_ms = math.inf
             files = sorted(set(base.files))
-            encode = partial(encode_end, self._cluster, self._context.directory.semantics, base.name, end, files)
+            encode = partial(encode_end, self._cluster, self._context.metadata.semantics, base.name, end, files)
             self._uploads.add(Upload(base.name.end, encode), partial(self._ended, base))
             return
         self._due_ms = now_ms + LOOK_FOR_CODE_MS

@@ -50,7 +50,7 @@ class Fetcher:
     def __init__(self, context: CoreContext, downloads: Downloads, lost: Callable[[ShardReplica, str, float], None]) -> None:
         self._lost = lost
         self._context = context
-        self._cluster = context.directory.cluster_id.hex()
+        self._cluster = context.cluster_id.hex()
         self._downloads = downloads
         self._packs: dict[str, _Pack] = {}
         """The one that was asked for first comes first."""
@@ -163,7 +163,7 @@ def _command(
         record = decode_record(body)
         if record.chain != live.chain:
             raise StorageDamaged("it has another past")
-        replica.cache.directory.program(record.code_hash).load(document, record.state)
+        replica.programs.get(record.code_hash).load(document, record.state)
     except StorageDamaged as error:
         raise Unavailable(f"{pack} does not have {document} as it was: {error.message}", retry_after_ms=1_000) from error
     return unshelve_command(document, body, record.code_hash, rows.get(name))

@@ -30,6 +30,7 @@ from cluster.core.snapshot.rate_limit import TokenBucket
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId, Term
 from cluster.shard.messages.files import FileArchived
+from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
 from cluster.storage.files import PART_BYTES, StoredFile, part_count
 
@@ -71,6 +72,7 @@ class FileShipper:
     def __init__(
         self,
         context: CoreContext,
+        files: Files,
         uploads: Uploads,
         downloads: Downloads,
         bytes_per_second: int,
@@ -79,7 +81,7 @@ class FileShipper:
     ) -> None:
         self._context = context
         self._replicas = context.replicas
-        self._files = context.directory.files
+        self._files = files
         self._files.has_archive = True
         self._uploads = uploads
         self._downloads = downloads
@@ -194,7 +196,7 @@ class FileShipper:
         day = day_of(max(0.0, time_ms - self._kept_ms))
         if has_pieces(shipment.file, [name for name in names if (piece := parse_file_name(name)) and piece.day >= day]):
             shipment.name, shipment.named_ms = NamedAgain(shipment.hash, day_of(time_ms)), now_ms
-            upload = upload_of(self._context.directory.cluster_id.hex(), shipment.name)
+            upload = upload_of(self._context.cluster_id.hex(), shipment.name)
             self._uploads.add(upload, partial(self._hinted, shipment))
 
     def _hinted(self, shipment: _Shipment, now_ms: float) -> None:
@@ -309,7 +311,7 @@ class FileShipper:
         number, parts = shipment.done // PIECE_PARTS, shipment.parts
         day = day_of(self._context.clocks.time_of(replica, now_ms))  # under too early a day it would soon be deleted
         shipment.name, shipment.named_ms = FileName(shipment.hash, number, day), now_ms
-        cluster, piece = self._context.directory.cluster_id.hex(), Piece(shipment.file.size, parts)
+        cluster, piece = self._context.cluster_id.hex(), Piece(shipment.file.size, parts)
         encode = partial(encode_piece, cluster, shipment.hash, number, piece)
         self._bucket.charge(sum(map(len, parts)), now_ms)
         self._uploads.add(Upload(str(shipment.name), encode), partial(self._stored, shipment))

@@ -22,8 +22,8 @@ from cluster.archive.names import day_of
 from cluster.archive.objects import Upload
 from cluster.core.archiving.uploads import Uploads
 from cluster.ids import DocumentId, NodeId
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.entries import CommandKind, decode_row, row_time_ms
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.storage.history import HistoryStore, StoredCommands
 
 OBJECT_BYTES: Final = 256 * 1024
@@ -36,8 +36,11 @@ class HistoryShipper:
     on_arrived: called when an object has arrived, so that whoever wants to delete something asks again.
     """
 
-    def __init__(self, directory: Directory, node: NodeId, boot: int, uploads: Uploads, keep_ms: float) -> None:
-        self._directory = directory
+    def __init__(
+        self, metadata: MetadataCache, cluster_id: bytes, node: NodeId, boot: int, uploads: Uploads, keep_ms: float
+    ) -> None:
+        self._metadata = metadata
+        self._cluster_id = cluster_id
         self._node = node
         self._boot = boot
         self._uploads = uploads
@@ -83,11 +86,11 @@ class HistoryShipper:
             return
         self._number += 1
         day, writer = day_of(row_time_ms(rows[-1].body)), (self._node, self._boot, self._number)
-        cluster = self._directory.cluster_id.hex()
+        cluster = self._cluster_id.hex()
         name = str(HistoryName(hash_of(cluster, document), rows[0].first, until, day, *writer))
         content = [(row.first_index, row.count, row.body) for row in rows]
         self.waits = True
-        encode = partial(encode_history, cluster, self._directory.semantics, name, content)
+        encode = partial(encode_history, cluster, self._metadata.semantics, name, content)
         self._uploads.add(Upload(name, encode), partial(self._stored, until))
 
     def _stored(self, until: Place, now_ms: float) -> None:

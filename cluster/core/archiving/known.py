@@ -9,7 +9,7 @@ from typing import NamedTuple
 from cluster.archive.names import DAY_MS, day_of
 from cluster.archive.retention import Fork
 from cluster.ids import LogIndex, ShardId
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState
 
 

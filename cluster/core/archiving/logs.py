@@ -26,8 +26,8 @@ from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.archived import first_to_ship
 from cluster.shard.isolations import logged_in
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.replica import ShardReplica
 
 ROLL_CALL_MS = 6 * 3600 * 1000.0
@@ -76,7 +76,8 @@ class LogShipper:
         self,
         node: NodeId,
         boot: int,
-        directory: Directory,
+        metadata: MetadataCache,
+        cluster_id: bytes,
         replicas: dict[ShardId, ShardReplica],
         uploads: Uploads,
         arrived: Arrived,
@@ -88,7 +89,8 @@ class LogShipper:
     ) -> None:
         self._node = node
         self._boot = boot
-        self._directory = directory
+        self._metadata = metadata
+        self._cluster_id = cluster_id
         self._replicas = replicas
         self._uploads = uploads
         self._arrived = arrived
@@ -225,8 +227,8 @@ class LogShipper:
         replicas = [self._replicas[part.shard] for part, _ in pieces if part.shard in self._replicas]
         at_ms = max([self._stamp(replica, wall_ms) for replica in replicas], default=wall_ms)  # restores read the newest days
         name = log_name(at_ms, self._node, self._boot, self._number)
-        cluster = self._directory.cluster_id.hex()
-        encode = partial(encode_log, cluster, self._directory.semantics, pieces)
+        cluster = self._cluster_id.hex()
+        encode = partial(encode_log, cluster, self._metadata.semantics, pieces)
         notes = [*notes_of(cluster, pieces, self._replicas), *[upload_of(cluster, hint) for hint in _abandoned_in(pieces)]]
         stored = partial(self._stored, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms)
         codes, self._codes, self._healed = self._codes, set(), {}

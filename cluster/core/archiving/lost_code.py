@@ -24,18 +24,19 @@ class LostCode:
     busy = False
 
     def __init__(self, context: CoreContext, downloads: Downloads, store: Callable[[bytes, bytes], None]) -> None:
-        self._directory = context.directory
+        self._programs = context.programs
+        self._cluster_id = context.cluster_id
         self._downloads = downloads
         self._store = store
         self.deadline_ms = math.inf
 
     def tick(self, now_ms: float) -> None:
         """See Part."""
-        missing = self._directory.missing
+        missing = self._programs.missing
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf
             for code_hash in sorted(missing):
-                decode = partial(decode_code, cluster=self._directory.cluster_id.hex(), code_hash=code_hash)
+                decode = partial(decode_code, cluster=self._cluster_id.hex(), code_hash=code_hash)
                 self._downloads.drop(code_name(code_hash))
                 self._downloads.add(Download(code_name(code_hash), decode), partial(self._arrived, code_hash))
         if missing:

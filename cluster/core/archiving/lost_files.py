@@ -21,6 +21,7 @@ from cluster.core.archiving.downloads import Downloads
 from cluster.core.context import CoreContext
 from cluster.core.snapshot.rate_limit import TokenBucket
 from cluster.errors import ArchiveDamaged
+from cluster.shard.model.files import Files
 from cluster.storage.files import PART_BYTES, StoredFile, part_bytes, part_count
 
 PATIENCE_MS: Final = 180_000.0
@@ -53,9 +54,10 @@ class _Fetch:
 class LostFiles:
     """bytes_per_second: how fast files come that nobody waits for."""
 
-    def __init__(self, context: CoreContext, downloads: Downloads, bytes_per_second: int) -> None:
-        self._directory = context.directory
-        self._files = context.directory.files
+    def __init__(self, context: CoreContext, files: Files, downloads: Downloads, bytes_per_second: int) -> None:
+        self._metadata = context.metadata
+        self._cluster_id = context.cluster_id
+        self._files = files
         self._turn = context.turn
         self._downloads = downloads
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
@@ -101,7 +103,7 @@ class LostFiles:
 
     def _begin(self, now_ms: float) -> None:
         hash = next(iter(self._files.read or self._files.away))
-        places = [None, *reversed(self._directory.metadata.origins)]
+        places = [None, *reversed(self._metadata.current.origins)]
         self._fetch = fetch = _Fetch(hash, self._files.away[hash], self._files.new_receipt(), places)
         self._files.store.begin(self._turn.batch, fetch.receipt)
         self._ask(fetch, now_ms)
@@ -109,7 +111,7 @@ class LostFiles:
     def _ask(self, fetch: _Fetch, now_ms: float) -> None:
         """Ask for the next piece."""
         name, cluster = piece_prefix(fetch.hash, fetch.piece), fetch.places[0]
-        owner = self._directory.cluster_id.hex() if cluster is None else cluster
+        owner = self._cluster_id.hex() if cluster is None else cluster
         hash, piece = fetch.hash, fetch.piece
         fetch.until_ms = now_ms + PATIENCE_MS
         download = Download(name, lambda body: decode_piece(name, body, owner, hash, piece), cluster)

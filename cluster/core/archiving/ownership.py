@@ -84,7 +84,7 @@ class Ownership:
         if archive != self._archive:
             self._archive, self._surveyed, self._open, self._log_ends, self._unknown = archive, False, {}, {}, {}
             today = day_of(self._context.clocks.wall_ms(now_ms))
-            survey = partial(take_survey, self._context.directory.cluster_id.hex(), today)
+            survey = partial(take_survey, self._context.cluster_id.hex(), today)
             self._downloads.add(Download.query(f"{LOGS}{archive.hex()}", survey), partial(self._answered, archive))
         self._admitted = self._surveyed and not self._uploads.ended and not self._unknown and not self._awaited()
         return self._admitted
@@ -126,10 +126,10 @@ class Ownership:
         self._ask_again(now_ms)
 
     def _present_versions(self) -> tuple[int, int]:
-        return self._context.router.map.version, self._context.directory.metadata.version
+        return self._context.router.map.version, self._context.metadata.current.version
 
     def _keep_unknown(self, days: dict[ShardId, str]) -> None:
-        known = KnownHistory.of(self._context.router.map.state, self._context.directory.metadata)
+        known = KnownHistory.of(self._context.router.map.state, self._context.metadata.current)
         self._unknown = {shard: day for shard, day in days.items() if not known.has_shard(shard, day)}
         self._versions = self._present_versions()
 
@@ -145,7 +145,7 @@ class Ownership:
 
         One such name alone proves nothing: a recovery can lose a registration, and the name is then used again.
         """
-        known = {each.node: each.directory for each in self._context.directory.metadata.nodes if each.directory}
+        known = {each.node: each.directory for each in self._context.metadata.current.nodes if each.directory}
         same = {node: known[node] == directory for node, directory in survey.directories.items() if node in known}
         return bool(survey.writers) and not all(same.values()) and not any(map(same.get, survey.writers))
 

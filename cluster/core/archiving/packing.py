@@ -95,7 +95,7 @@ class Packer:
     ) -> None:
         self._context = context
         self._boot = boot
-        self._cluster = context.directory.cluster_id.hex()
+        self._cluster = context.cluster_id.hex()
         self._uploads = uploads
         self._downloads = downloads
         self._shares_archive = shares_archive
@@ -152,7 +152,7 @@ class Packer:
         """The next shard that may have cold documents which were not looked for yet."""
         if now_ms >= self._again_ms:
             self._again_ms = now_ms + min(PAUSE_MS_MAX, self._cold_ms / LOOKS)
-            self._queue = list(self._context.replicas) if RULES[self._context.directory.semantics].shelves else []
+            self._queue = list(self._context.replicas) if RULES[self._context.metadata.semantics].shelves else []
         while self._queue:
             replica = self._context.replicas.get(self._queue.pop())
             search = None if replica is None else self._search_in(replica, now_ms)
@@ -217,7 +217,7 @@ class Packer:
         name = pack_name(at_ms, self._context.node, self._boot, self._number, pack.digest)
         search.found, search.rows, search.size = [], [], 0
         search.pack, search.packed_ms = name, now_ms
-        upload = Upload(name, partial(encode_pack, self._cluster, self._context.directory.semantics, name, pack))
+        upload = Upload(name, partial(encode_pack, self._cluster, self._context.metadata.semantics, name, pack))
         self._uploads.add(upload, lambda now_ms: self._read_back(search, name, pack))
 
     def _read_back(self, search: _Search, name: str, pack: Pack) -> None:
@@ -232,7 +232,7 @@ class Packer:
         if there != pack or not search.stands or self._lacks(search.replica):
             self._search = None
             return
-        commands, cluster = [], self._context.directory.cluster_id
+        commands, cluster = [], self._context.cluster_id
         rows = {stored: (epoch, first_index) for stored, epoch, first_index, _, _ in pack.rows}
         for stored, body in pack.records:
             if self._is_cold(search, stored, body, now_ms):

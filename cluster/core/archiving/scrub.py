@@ -27,7 +27,7 @@ class Scrubber:
 
     def __init__(self, context: CoreContext, downloads: Downloads, lost: Callable[[ShardReplica, float], None]) -> None:
         self._context = context
-        self._cluster = context.directory.cluster_id.hex()
+        self._cluster = context.cluster_id.hex()
         self._downloads = downloads
         self._lost = lost
         self._queue: list[ShardId] = []

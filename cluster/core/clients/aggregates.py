@@ -26,6 +26,7 @@ from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unava
 from cluster.ids import SYSTEM_SHARD, Principal
 from cluster.payloads import Relayed
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
+from cluster.shard.model.usage import Usage
 from cluster.shard.reads.totals import Part
 from cluster.shard.refusals import failure_for_clients
 
@@ -66,10 +67,13 @@ class _Round:
 class Aggregates:
     """The questions of this node's clients."""
 
-    def __init__(self, context: CoreContext, streams: Streams) -> None:
+    def __init__(self, context: CoreContext, usage: Usage, streams: Streams) -> None:
+        self._usage = usage
         self._node = context.node
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
+        self._programs = context.programs
+        self._cluster_id = context.cluster_id
         self._streams = streams
         self.deadline_ms = math.inf  # nothing here waits for a time
         streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
@@ -104,7 +108,7 @@ class Aggregates:
             if question not in self._waiting and question not in self._running:
                 self._next.append(question)
             self._waiting.setdefault(question, []).append((number, query.id))
-            self._admitted_by.setdefault(question, self._directory.space(question.space).code_hash)
+            self._admitted_by.setdefault(question, self._metadata.space(question.space).code_hash)
         merged_bytes = 0
         while self._arrived and merged_bytes < MERGED_BYTES:
             number, reply = self._arrived.popleft()
@@ -123,12 +127,12 @@ class Aggregates:
         _, aggregate, index = self.find(query.space, query.aggregate)
         admitted = aggregate.admits(Principal.parse(query.principal))
         if steps := aggregate.steps_read():
-            self._directory.usage.charge_read(query.space, "", query.principal, steps)
+            self._usage.charge_read(query.space, "", query.principal, steps)
         if not admitted:
             raise PermissionDenied("the aggregate's gate says no")
         if not index:
             if query.page:  # a feed names every document, also those that no index shows
-                check_may_list(self._directory, query.space, query.principal)
+                check_may_list(self._metadata, self._programs, query.space, query.principal)
             return Question(query.space, query.aggregate, query.page, "")
         personal = aggregate.page(index, query.page).personal
         return Question(query.space, query.aggregate, query.page, query.principal if personal else "")
@@ -138,8 +142,8 @@ class Aggregates:
         CodeMissing.
         """
         wanted, _, index = name.partition(".")
-        code_hash = self._directory.space(space).code_hash
-        aggregates = self._directory.program(code_hash).aggregates
+        code_hash = self._metadata.space(space).code_hash
+        aggregates = self._programs.get(code_hash).aggregates
         if wanted not in aggregates:
             raise InvalidRequest(f"{space} has no aggregate {wanted[:64]!r}, but {', '.join(aggregates) or 'none at all'}")
         return code_hash, aggregates[wanted], index
@@ -156,7 +160,7 @@ class Aggregates:
             merged: Merged
             if page and not index:
                 after = msgspec.json.decode(page, type=str)
-                merged = changes = MergedChanges(mark_of(self._directory.cluster_id, space, name), after, shards)
+                merged = changes = MergedChanges(mark_of(self._cluster_id, space, name), after, shards)
                 parts = changes.asked
             else:
                 merged = aggregate.page(index, page) if index else aggregate.total()

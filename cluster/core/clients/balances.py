@@ -19,6 +19,7 @@ from cluster.access import CLUSTER_AUTHORITY
 from cluster.core.clients.streams import Streams
 from cluster.core.context import CoreContext
 from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.model.usage import Usage
 
 ACCOUNTS: Final = "moot-accounts"
 """The space of all accounts."""
@@ -32,8 +33,8 @@ _decode_drawn = msgspec.json.Decoder(tuple[int, int]).decode
 class Balances:
     """What this node may use, space by space."""
 
-    def __init__(self, context: CoreContext, streams: Streams) -> None:
-        self._usage = context.directory.usage
+    def __init__(self, context: CoreContext, usage: Usage, streams: Streams) -> None:
+        self._usage = usage
         self._principal = f"{context.node}@{CLUSTER_AUTHORITY}"
         self._who = {"node": context.liveness.store_id.hex(), "process": context.liveness.generation}
         self._streams = streams

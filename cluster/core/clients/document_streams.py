@@ -16,6 +16,7 @@ from cluster.core.context import CoreContext
 from cluster.empty import NO_ENTRIES
 from cluster.ids import ShardId
 from cluster.session.operations import Delta, Operation, Reply
+from cluster.shard.model.traces import Traces
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.links import FOLLOWS_MAX
 from cluster.shard.replica import ShardReplica
@@ -41,9 +42,9 @@ class Partition(Protocol):
 class DocumentStreams:
     """close: closes a stream. parting: only in tests."""
 
-    def __init__(self, context: CoreContext, streams: Streams, close: Callable[[int], None]) -> None:
+    def __init__(self, context: CoreContext, traces: Traces, streams: Streams, close: Callable[[int], None]) -> None:
         self._node = context.node
-        self._traces = context.directory.traces
+        self._traces = traces
         self._replicas = context.replicas
         self._schedule = context.schedule
         self._work_for = context.work_for

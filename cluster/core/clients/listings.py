@@ -24,7 +24,8 @@ from cluster.ids import Principal, ShardId
 from cluster.payloads import Relayed
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import ShardMap
 
@@ -59,14 +60,14 @@ class Listing:
     foreign: bool = False
 
 
-def check_may_list(directory: Directory, space: str, caller: str) -> None:
+def check_may_list(metadata: MetadataCache, programs: ProgramCache, space: str, caller: str) -> None:
     """Raises PermissionDenied unless a caller may know the keys of all documents of a space. Raises UnknownSpace or
     CodeMissing.
     """
-    access, who = directory.metadata.access, Principal.parse(caller)
+    access, who = metadata.current.access, Principal.parse(caller)
     if not access.secure or access.allows(who, Role.OWNER, space):
         return
-    if not directory.program(directory.space(space).code_hash).lists_to(who):
+    if not programs.get(metadata.space(space).code_hash).lists_to(who):
         raise PermissionDenied(
             f"the documents of {space} are listed for its owners and operators only. Its class lets others list them with "
             f"`listing = anyone` or a @read.listing below the gate; or an operator: moot access grant {caller} owner:{space}",

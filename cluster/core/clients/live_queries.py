@@ -123,7 +123,7 @@ class LiveQueries:
 
     def __init__(self, context: CoreContext, streams: Streams, aggregates: Aggregates, close: Callable[[int], None]) -> None:
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._time = context.cluster_time
         self._streams = streams
         self._aggregates = aggregates
@@ -168,7 +168,7 @@ class LiveQueries:
             self._want(number, operation, now_ms)
         if not (self._lives or self._timers):
             return
-        seen = (self._directory.metadata.version, self._router.map.version)
+        seen = (self._metadata.current.version, self._router.map.version)
         if seen != self._seen:
             self._seen = seen
             self._stirred.update(dict.fromkeys(self._lives.values()))
@@ -267,7 +267,7 @@ class LiveQueries:
             stream = self._streams.open(self._keep)
             live = _Live(question, stream, LiveParts(question, stream, self._streams), operation.principal)
             self._lives[question] = self._by_number[stream] = live
-        code_hash = self._directory.space(operation.space).code_hash
+        code_hash = self._metadata.space(operation.space).code_hash
         answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
         watcher = _Watcher(asker, operation.principal, operation.credit, operation.version, code_hash, answer_by_ms)
         if before is not None and operation.kind == Kind.ARGUMENTS:

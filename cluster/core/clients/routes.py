@@ -13,6 +13,7 @@ from cluster.placement.recovery_sources import has_quorum
 from cluster.session.failures import failure_of
 from cluster.session.operations import COMMAND_KINDS, Kind, Operation, Reply
 from cluster.shard.messages.ready import ForwardItem, GrantItem, StreamKey
+from cluster.shard.model.traces import Traces
 from cluster.shard.replica import ShardReplica
 
 STREAM_BITS = 32
@@ -28,7 +29,9 @@ def first_stream(generation: int) -> int:
 class Routes:
     """used: called with each shard that a client uses and this node has a replica of. patience_ms: an election timeout."""
 
-    def __init__(self, context: CoreContext, used: Callable[[ShardId], None], patience_ms: float, now_ms: float) -> None:
+    def __init__(
+        self, context: CoreContext, traces: Traces, used: Callable[[ShardId], None], patience_ms: float, now_ms: float
+    ) -> None:
         self._node = context.node
         self._replicas = context.replicas
         self._connected = context.connected
@@ -36,7 +39,7 @@ class Routes:
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
-        self._traces = context.directory.traces
+        self._traces = traces
         self._contain = context.contain
         self._used = used
         self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)

@@ -111,7 +111,8 @@ class Streams:
 
     def __init__(self, context: CoreContext, routes: Routes) -> None:
         self._replicas = context.replicas
-        self._directory = context.directory
+        self._metadata = context.metadata
+        self._programs = context.programs
         self._router = context.router
         self._liveness = context.liveness
         self._containment = context.containment
@@ -767,7 +768,7 @@ class Streams:
     ) -> None:
         """A listing goes through the shards in order of their hashes; its page token says where it stands."""
         try:
-            check_may_list(self._directory, operation.space, operation.principal)
+            check_may_list(self._metadata, self._programs, operation.space, operation.principal)
             listing = listing_of(operation.page_token, self._router.map)
         except ClusterError as error:
             self.reply(number, Reply(operation.id, 0, 0, b"", failure_for_clients(error)))

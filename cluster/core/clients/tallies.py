@@ -79,7 +79,7 @@ class TallyCoalescer:
     """What clients of this node add."""
 
     def __init__(self, context: CoreContext, streams: Streams) -> None:
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._cluster_time = context.cluster_time
         self._origin = f"{context.node} {context.liveness.generation}"
         self._streams = streams
@@ -135,7 +135,7 @@ class TallyCoalescer:
 
     def _merge(self, number: int, operation: Operation) -> None:
         """Put an addition into the newest sum of its tally."""
-        if not self._directory.metadata.upgraded:
+        if not self._metadata.current.upgraded:
             self._send_alone(number, operation)  # older replicas do not know sums
             return
         try:

@@ -65,7 +65,7 @@ class UnreachableLeaders:
         self._peers = context.peers
         self._connected = context.connected
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._liveness = context.liveness
         self._turn = context.turn
         self._schedule = context.schedule
@@ -188,7 +188,7 @@ class UnreachableLeaders:
         failures = []
         for first in range(len(best)):
             names = [*best[first:], *best[:first], *rest][:NAMED_MAX]
-            known = map(self._directory.metadata.client_address, names)
+            known = map(self._metadata.current.client_address, names)
             error = LeaderOutOfReach(
                 f"node {self._node} {where}: go on at {' or '.join(names)}",
                 retry_after_ms=RETRY_AFTER_MS,

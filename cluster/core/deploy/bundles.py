@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import NodeId
 from cluster.shard.messages.ready import BundleRequest, ReadyBuilder
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.system.program import bundle_hash
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch
@@ -36,9 +37,10 @@ class _Search:
 class BundleFetch:
     """Asks one peer after the other until no bundle is missing."""
 
-    def __init__(self, storage: BundleStore, directory: Directory) -> None:
+    def __init__(self, storage: BundleStore, metadata: MetadataCache, programs: ProgramCache) -> None:
         self._storage = storage
-        self._directory = directory
+        self._metadata = metadata
+        self._programs = programs
         self._asked_ms = float("-inf")
         self._requests = 0
         self._seen = (-1, 0)
@@ -70,11 +72,10 @@ class BundleFetch:
 
     def collect(self, peers: list[NodeId], now_ms: float, turn: ReadyBuilder) -> None:
         """Look whether this node has the next bundle that it should have, and ask a peer for it if not."""
-        directory = self._directory
-        if self._seen != (seen := (directory.metadata.version, len(directory.named))):
+        if self._seen != (seen := (self._metadata.current.version, len(self._programs.named))):
             self._seen = seen
-            self._want(directory.codes | directory.named)
-        self._want(directory.missing)
+            self._want(self._metadata.codes | self._programs.named)
+        self._want(self._programs.missing)
         if self._collected is not None:
             if now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
                 return
@@ -102,7 +103,7 @@ class BundleFetch:
             search.lacking.add(node)
             if code_hash == self._collected:
                 self._collected = None  # the next peer is asked without a pause
-        if not bundle or (search is None and code_hash not in self._directory.missing):
+        if not bundle or (search is None and code_hash not in self._programs.missing):
             return False
         if bundle_hash(bundle) != code_hash:
             raise InvalidRequest("a peer sent other bytes than the bundle that was asked for")
@@ -123,7 +124,7 @@ class BundleFetch:
 
     def _store(self, code_hash: bytes, body: bytes | tuple[bytes, ...], batch: Batch) -> None:
         self._storage.put(batch, code_hash, body)
-        self._directory.missing.discard(code_hash)
+        self._programs.missing.discard(code_hash)
         self._found(code_hash)
 
     def _want(self, codes: Set[bytes]) -> None:

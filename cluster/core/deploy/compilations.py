@@ -32,12 +32,13 @@ class CompilationExchange:
         self._peers = context.peers
         self._connected = context.connected
         self._replicas = context.replicas
-        self._directory = context.directory
-        self._compilations = context.directory.compilations
+        self._metadata = context.metadata
+        self._programs = context.programs
+        self._compilations = context.programs.compilations
         self._schedule = context.schedule
         self._turn = context.turn
-        self._known = context.directory.codes
-        self._deployments = _deployments(context.directory.metadata.spaces)
+        self._known = context.metadata.codes
+        self._deployments = _deployments(context.metadata.current.spaces)
         self._new: list[bytes] = []
         self._unanalysed: set[bytes] = set()
         """Code that could not be compiled yet, and of which peers must hear."""
@@ -57,7 +58,7 @@ class CompilationExchange:
 
     def decided(self) -> None:
         """The decisions changed: compile the new code in the next turn."""
-        codes, spaces = self._directory.codes, self._directory.metadata.spaces
+        codes, spaces = self._metadata.codes, self._metadata.current.spaces
         deployments = _deployments(spaces)
         if deployments != self._deployments:
             # A rollback, or another space with the same code, brings nothing new. But after a restart it is not compiled.
@@ -71,9 +72,9 @@ class CompilationExchange:
     def _compile(self, code_hash: bytes) -> bool:
         """Compile code, unless that is done, and tell the peers. Returns whether this node can run it."""
         try:
-            engine = self._directory.program(code_hash).engine
+            engine = self._programs.get(code_hash).engine
         except CodeMissing:
-            if code_hash not in self._directory.missing:
+            if code_hash not in self._programs.missing:
                 self._unanalysed.add(code_hash)
             return False
         except (ApplyHalted, StorageDamaged):
@@ -101,9 +102,9 @@ class CompilationExchange:
         if code_hash in self._unanalysed:
             self._unanalysed.discard(code_hash)
             self._compile_new(code_hash)
-        elif code_hash in self._directory.codes:
+        elif code_hash in self._metadata.codes:
             with suppress(CodeMissing, ApplyHalted, StorageDamaged):  # whoever waits is told when it comes back
-                self._directory.program(code_hash)
+                self._programs.get(code_hash)
         self.retry_apply()
 
     def retry_apply(self) -> None:
@@ -139,7 +140,7 @@ class CompilationExchange:
 
     def on_request(self, node: NodeId, item: CompileRequest, now_ms: float) -> None:
         """Answer a peer whose leader waits for this code. Code that no space uses is ignored."""
-        if item.code_hash in self._directory.codes and self._compile(item.code_hash):
+        if item.code_hash in self._metadata.codes and self._compile(item.code_hash):
             self._turn.send_now(node, self._report(item.code_hash))
 
     def on_compiled(self, node: NodeId, item: CompiledItem, now_ms: float) -> None:
@@ -148,7 +149,7 @@ class CompilationExchange:
         If it was the last to learn of the deployment, it did not know the code yet when this node told it the same. So it is
         told again, and a leader there can upgrade documents at once.
         """
-        if item.code_hash in self._directory.codes and self._compilations.heard(node, item.code_hash, item.engine):
+        if item.code_hash in self._metadata.codes and self._compilations.heard(node, item.code_hash, item.engine):
             if item.code_hash in self._compilations.own:
                 self._turn.send_now(node, self._report(item.code_hash))
             self._touch_watched()

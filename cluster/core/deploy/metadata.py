@@ -27,7 +27,7 @@ from cluster.decoding import UNDECODABLE
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, NodeId, check_node
 from cluster.shard.messages.ready import MetadataReply, MetadataRequest
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import ShardMap
 from cluster.shardmap.nodes import NODES_MAX, Nodes
 
@@ -49,7 +49,7 @@ class MetadataSync:
         self._replicas = context.replicas
         self._router = context.router
         self._barred = context.barred
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
@@ -68,7 +68,7 @@ class MetadataSync:
     def tell(self) -> None:
         """Put the new version into heartbeats, and take the list of peers from the decisions."""
         self._behind_ms = None
-        metadata = self._directory.metadata
+        metadata = self._metadata.current
         self._liveness.decided = metadata.version
         if metadata.nodes:
             self._peers[:] = peers_of(metadata.nodes, self._node)
@@ -76,13 +76,13 @@ class MetadataSync:
 
     def take(self, metadata: ClusterMetadata) -> bool:
         """Use and store newer decisions. Returns whether they were used."""
-        if self._replicas and (recovery := missed_recovery(self._directory.metadata, metadata, self._node, self._barred)):
+        if self._replicas and (recovery := missed_recovery(self._metadata.current, metadata, self._node, self._barred)):
             self.fenced = why_stopped(self._node, recovery)
             return False
-        peers, held = list(self._peers), self._directory.metadata.held_alarms
-        if not self._directory.absorb(metadata):
+        peers, held = list(self._peers), self._metadata.current.held_alarms
+        if not self._metadata.absorb(metadata):
             return False
-        encoded = self._directory.encode()
+        encoded = self._metadata.encode()
         node_metadata.remember_directory(self._turn.batch, encoded)
         self._turn.sync_needed = True  # or a power cut brings back revoked tokens, until the system shard has a leader again
         self.tell()
@@ -103,7 +103,7 @@ class MetadataSync:
         self._splits.decided()
         self._compilations.decided()
         for replica in self._replicas.values():
-            if replica.metadata_changed(self._directory.newly_isolated):
+            if replica.metadata_changed(self._metadata.newly_isolated):
                 self._schedule.ready[replica.id] = None
         self._schedule.moved.update(self._schedule.watched)  # questions that wait may be about code that more documents get now
 
@@ -112,7 +112,7 @@ class MetadataSync:
         soon.
         """
         self.versions[node] = version
-        if version <= self._directory.metadata.version:
+        if version <= self._metadata.current.version:
             return
         own = self._replicas.get(SYSTEM_SHARD)
         if own is not None and own.health.may_apply:
@@ -123,12 +123,12 @@ class MetadataSync:
         # Heartbeats come in the same order each round. So a peer that gets no question would be the only one that is asked.
         if now_ms - self._asked_ms >= ASK_AGAIN_MS and node in self._liveness.reachable(self._connected):
             self._asked_ms = now_ms
-            self._turn.send_bulk(node, MetadataRequest(self._directory.metadata.version))
+            self._turn.send_bulk(node, MetadataRequest(self._metadata.current.version))
 
     def on_request(self, node: NodeId, item: MetadataRequest, now_ms: float) -> None:
         """Send the decisions if they are newer than the sender's."""
-        if self._directory.metadata.version > item.version:
-            self._turn.send_bulk(node, MetadataReply(self._directory.encode()))
+        if self._metadata.current.version > item.version:
+            self._turn.send_bulk(node, MetadataReply(self._metadata.encode()))
 
     def on_reply(self, node: NodeId, item: MetadataReply, now_ms: float) -> None:
         """Use a peer's decisions if they are newer. Raises InvalidRequest, and changes nothing, if they are not valid."""

@@ -14,6 +14,7 @@ from cluster.core.context import CoreContext
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.shard.messages.files import FilesQuery, FilesReply
+from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS: Final = 200.0
@@ -24,13 +25,13 @@ KNOWN_MS: Final = 10_000.0
 class FileCatchUpTracker:
     """Of all shards that this node leads, or learns."""
 
-    def __init__(self, context: CoreContext) -> None:
+    def __init__(self, context: CoreContext, files: Files) -> None:
         self._connected = context.connected
         self._liveness = context.liveness
         self._peers = context.peers
         self._replicas = context.replicas
         self._turn = context.turn
-        self._files = context.directory.files
+        self._files = files
         self._asked_ms: dict[tuple[ShardId, NodeId], float] = {}
         self._complete_ms: dict[tuple[ShardId, NodeId], float] = {}
 

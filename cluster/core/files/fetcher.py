@@ -19,6 +19,7 @@ from cluster.core.snapshot.rate_limit import TokenBucket
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId
 from cluster.shard.messages.files import Hold, HoldReply, PartReply, PartRequest
+from cluster.shard.model.files import Files
 from cluster.storage.files import PART_BYTES, StoredFile, part_bytes, part_count
 
 AT_ONCE_MAX: Final = 4
@@ -56,13 +57,13 @@ class _Download:
 class FileFetcher:
     """All of a node."""
 
-    def __init__(self, context: CoreContext, bytes_per_second: int, now_ms: float) -> None:
+    def __init__(self, context: CoreContext, files: Files, bytes_per_second: int, now_ms: float) -> None:
         self._node = context.node
         self._connected = context.connected
         self._liveness = context.liveness
         self._peers = context.peers
         self._turn = context.turn
-        self._files = context.directory.files
+        self._files = files
         self._open: dict[str, _Download] = {}
         self._paused: dict[str, float] = {}
         """Files that nobody had, and when to ask again."""

@@ -14,7 +14,7 @@ from cluster.core.files.fetcher import FileFetcher
 from cluster.errors import InvalidRequest
 from cluster.ids import NodeId
 from cluster.shard.messages.files import Hold, HoldQuery, HoldReply, HoldRequest
-from cluster.shard.model.files import Upload
+from cluster.shard.model.files import Files, Upload
 from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS: Final = 500.0
@@ -25,14 +25,14 @@ KNOWN_MS: Final = 10_000.0
 class FileQuorumTracker:
     """Of all shards of this node. receipts: brings the files that are promised and not here."""
 
-    def __init__(self, context: CoreContext, fetcher: FileFetcher) -> None:
+    def __init__(self, context: CoreContext, files: Files, fetcher: FileFetcher) -> None:
         self._node = context.node
         self._connected = context.connected
         self._liveness = context.liveness
         self._replicas = context.replicas
         self._router = context.router
         self._turn = context.turn
-        self._files = context.directory.files
+        self._files = files
         self._fetcher = fetcher
         self._due_ms: dict[Upload, float] = {}
         """When to look again at each upload that was asked about."""

@@ -28,6 +28,7 @@ from cluster.core.context import CoreContext
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId
 from cluster.shard.messages.files import Hold, HoldOverdue
+from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
 
 LOOK_MS: Final = 10_000.0
@@ -38,7 +39,7 @@ ROWS_AT_ONCE: Final = 256
 class FileReconciler:
     """Of all files of this node. has_unsettled: see `HeldReplicas.has_unsettled`."""
 
-    def __init__(self, context: CoreContext, has_unsettled: Callable[[], bool], now_ms: float) -> None:
+    def __init__(self, context: CoreContext, files: Files, has_unsettled: Callable[[], bool], now_ms: float) -> None:
         self._has_unsettled = has_unsettled
         self._postponed = False
         """Whether erasures are postponed, because a file without a name may still be needed."""
@@ -48,7 +49,7 @@ class FileReconciler:
         self._clocks = context.clocks
         self._turn = context.turn
         self._slice: Callable[[], Callable[[], bool]] = context.slice
-        self._files = context.directory.files
+        self._files = files
         self._look_ms = now_ms
         self._doubted: dict[str, None] = {}
         """What may not be needed, and was so at the last look."""

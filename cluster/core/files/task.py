@@ -10,19 +10,29 @@ from cluster.core.files.catch_up import FileCatchUpTracker
 from cluster.core.files.fetcher import FileFetcher
 from cluster.core.files.quorum import FileQuorumTracker
 from cluster.core.files.reconciler import FileReconciler
+from cluster.shard.model.files import Files
+from cluster.shard.model.uploads import Uploads
 
 
 class FilesTask:
     """See `cluster.core.files`. A node without large files does nothing here."""
 
-    def __init__(self, context: CoreContext, has_unsettled: Callable[[], bool], bytes_per_second: int, now_ms: float) -> None:
-        self._files = context.directory.files
-        self._uploads = context.directory.uploads
+    def __init__(
+        self,
+        context: CoreContext,
+        files: Files,
+        uploads: Uploads,
+        has_unsettled: Callable[[], bool],
+        bytes_per_second: int,
+        now_ms: float,
+    ) -> None:
+        self._files = files
+        self._uploads = uploads
         self._turn = context.turn
-        self.fetcher = FileFetcher(context, bytes_per_second, now_ms)
-        self.quorum = FileQuorumTracker(context, self.fetcher)
-        self.catch_up = FileCatchUpTracker(context)
-        self.reconciler = FileReconciler(context, has_unsettled, now_ms)
+        self.fetcher = FileFetcher(context, files, bytes_per_second, now_ms)
+        self.quorum = FileQuorumTracker(context, files, self.fetcher)
+        self.catch_up = FileCatchUpTracker(context, files)
+        self.reconciler = FileReconciler(context, files, has_unsettled, now_ms)
 
     @property
     def busy(self) -> bool:

@@ -74,7 +74,7 @@ class ConfigurationChanges:
         self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
@@ -229,7 +229,7 @@ class ConfigurationChanges:
         alone may have the documents that left. A split whose plan was lost in a recovery is not waited for: its report may
         never come.
         """
-        decided = self._directory.metadata.shard_map
+        decided = self._metadata.current.shard_map
         planned = decided is not None and any(split.shard == replica.id for split in decided.splits)
         return planned and is_unconfirmed(replica)
 

@@ -69,7 +69,7 @@ class ControllerRunner:
         self._peers = context.peers
         self._replicas = context.replicas
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._liveness = context.liveness
         self._clocks = context.clocks
         self._send = send
@@ -139,7 +139,7 @@ class ControllerRunner:
             return
         nodes = self._nodes(now_ms)
         states = tuple([(node.node, node.liveness, node.full, node.clock_differs) for node in nodes.values()])
-        seen = (self._directory.metadata.version, states)
+        seen = (self._metadata.current.version, states)
         if self._news or seen != self._seen or self.plan is None or now_ms >= self.plan.again_ms:
             self._news = False
             self._seen = seen
@@ -157,7 +157,7 @@ class ControllerRunner:
     def _lead(self, now_ms: float) -> bool:
         """Whether this node leads the system shard. In a new term, everything from the last one is dropped."""
         replica = self._replicas.get(SYSTEM_SHARD)
-        if replica is None or not replica.serves or not self._directory.metadata.nodes:
+        if replica is None or not replica.serves or not self._metadata.current.nodes:
             self.plan = self.view = None
             self._term = Term(0)
             return False
@@ -185,7 +185,7 @@ class ControllerRunner:
             nodes=nodes,
             shards=shards,
             unheard={node: reporter.unheard for node, reporter in self._reporters.items()},
-            settings=self._directory.metadata.placement,
+            settings=self._metadata.current.placement,
             splits=shard_map.state.splits,
         )
         for shard in shard_map.shards:
@@ -213,7 +213,7 @@ class ControllerRunner:
         full = self.full_nodes()
         ahead_ms = {self._node: 0.0, **self._clocks.peers_ahead_ms()} if self._clocks.off else {}
         views = {}
-        for one in self._directory.metadata.nodes:
+        for one in self._metadata.current.nodes:
             if one.belongs:
                 liveness, since_ms = gossip.get(one.node) or self._reported_liveness(one.node, now_ms)
                 if one.node == self._node:

@@ -20,6 +20,7 @@ from cluster.core.node_metadata import Aside, Phase
 from cluster.core.replicas.held import HeldReplicas
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, ShardId, Term
+from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
 from cluster.storage import keys
@@ -33,9 +34,11 @@ class ReservesAside:
     is written.
     """
 
-    def __init__(self, context: CoreContext, held: HeldReplicas, copy: CopyShard, read_salvage: ReadSalvage) -> None:
+    def __init__(
+        self, context: CoreContext, files: Files, held: HeldReplicas, copy: CopyShard, read_salvage: ReadSalvage
+    ) -> None:
         self._replicas = context.replicas
-        self._files = context.directory.files
+        self._files = files
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn

@@ -182,7 +182,7 @@ class Halts:
             return
         self.advance(replica, now_ms)
         context = self._context
-        wants_promise = halt.order is not None and RULES[context.directory.semantics].isolates
+        wants_promise = halt.order is not None and RULES[context.metadata.semantics].isolates
         if wants_promise:
             self._promise(replica, halt.query)
         send = context.turn.send_when_durable if wants_promise else context.turn.send_now  # its own promise comes first
@@ -226,7 +226,7 @@ class Halts:
         if overtaken or now_ms >= order.until_ms or (unsafe and not order.unsafe):
             halt.order = None
             return
-        if Progress.NOT_APPLIED in progress or not RULES[self._context.directory.semantics].isolates:
+        if Progress.NOT_APPLIED in progress or not RULES[self._context.metadata.semantics].isolates:
             return
         replica.isolation_ready = True
         if replica.leads and replica.applied + 1 == query.index:

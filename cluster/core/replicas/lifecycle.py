@@ -66,7 +66,7 @@ class ReplicaLifecycle:
         self._node = context.node
         self._replicas = context.replicas
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._barred = context.barred
         self._liveness = context.liveness
         self._schedule = context.schedule
@@ -262,7 +262,7 @@ class ReplicaLifecycle:
         replica = self._replicas.get(shard)
         if replica is None or self._barred:
             return False
-        return follows_unknown_recovery(shard, term, replica.raft.term, replica.replica, self._directory.metadata)
+        return follows_unknown_recovery(shard, term, replica.raft.term, replica.replica, self._metadata.current)
 
     def _remove(self, shard: ShardId, term: Term, leader: NodeId) -> None:
         if self._reserves.keep(shard, term):

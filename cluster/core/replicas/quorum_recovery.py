@@ -71,7 +71,7 @@ class QuorumRecovery:
         self._barred = context.barred
         self._replicas = context.replicas
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
@@ -103,7 +103,7 @@ class QuorumRecovery:
         """
         shard_map = self._router.map
         placed = {place.node for shard in shard_map.shards for place in shard.replicas}
-        decided = self._directory.metadata
+        decided = self._metadata.current
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
         return Survey(
@@ -134,10 +134,10 @@ class QuorumRecovery:
         ids = [self._router.map.state.next_replica - 1, *[each.highest for each in records]]
         ids += [highest_of(raft.configuration) for raft in rafts]
         terms = [each.term for each in records] + [raft.term for raft in rafts]
-        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), self._directory.metadata.version)
+        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), self._metadata.current.version)
 
     def _starts(self) -> tuple[ShardStart, ...]:
-        decided = self._directory.metadata.shard_map
+        decided = self._metadata.current.shard_map
         reported = {shard.shard: shard.start for shard in decided.shards} if decided is not None else {}
         starts = {split.child: split.at for split in decided.splits} if decided is not None else {}
         known = [*self._router.map.shards, *self._held.reserved, *[record.shard for record in self._held.lost.values()]]
@@ -225,7 +225,7 @@ class QuorumRecovery:
 
     def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
         """The lost nodes of a recovery that still has to make this node the voter of some shard; empty if there is none."""
-        decided = self._directory.metadata
+        decided = self._metadata.current
         records = self._held.records
         rows = {
             row.shard: (row, each.lost)

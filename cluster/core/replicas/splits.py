@@ -59,7 +59,7 @@ class SplitExecutor:
         self._node = context.node
         self._replicas = context.replicas
         self._router = context.router
-        self._directory = context.directory
+        self._metadata = context.metadata
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._work_for = context.work_for
@@ -96,7 +96,7 @@ class SplitExecutor:
         """Take the planned splits of the newest shard map. Copies for a plan that is gone are erased, unless this node's
         replica still has to apply the entry of that split.
         """
-        shard_map = self._directory.metadata.shard_map
+        shard_map = self._metadata.current.shard_map
         before = self._plans
         self._plans = shard_map.splits if shard_map is not None else ()
         self._copies_due |= self._plans != before
@@ -108,7 +108,7 @@ class SplitExecutor:
             child = self._replicas.get(split.child)
             if child is not None:
                 self._route(split, child)
-        recovered = self._directory.metadata.recoveries
+        recovered = self._metadata.current.recoveries
         self._forgotten = self._missing_from(ShardMap(shard_map)) if shard_map is not None and recovered else []
 
     def _missing_from(self, known: ShardMap) -> list[Split]:

@@ -13,7 +13,7 @@ from collections.abc import Set
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.recoveries import Recovery
 
 

@@ -152,7 +152,7 @@ async def list_access(context: AdminContext, request: Row) -> Row:
     """AdminService.ListAccess, as far as this node knows."""
     security_of(context)
     access = known_access(context)
-    logins = {each.authority: each for each in context.core.directory.metadata.logins}
+    logins = {each.authority: each for each in context.core.metadata.current.logins}
     now_ms = _cluster_ms(context)
     return {
         "authorities": [_shown(each, logins.get(each.name)) for each in access.authorities],
@@ -190,7 +190,7 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
     """
     access, who = known_access(context), Principal.parse(principal)
     if access.secure and not access.allows(who, Role.OPERATOR):
-        owned = [space for space in context.core.directory.metadata.spaces if access.allows(who, Role.OWNER, space.name)]
+        owned = [space for space in context.core.metadata.current.spaces if access.allows(who, Role.OWNER, space.name)]
         if not any(each.code_hash == request["code_hash"] for space in owned for each in space.walked):
             raise PermissionDenied(f"{principal} owns no space with this code", role="operator")
     return await spaces.get_bundle(context, request)
@@ -208,7 +208,7 @@ def _cluster_ms(context: AdminContext) -> int:
 
 
 def known_access(context: AdminContext) -> Access:
-    return context.core.directory.metadata.access
+    return context.core.metadata.current.access
 
 
 def security_of(context: AdminContext) -> Security:

@@ -22,11 +22,11 @@ ACCOUNT: Final = Path(__file__).with_name("account.py")
 
 async def fund_space(context: AdminContext, request: Row) -> Row:
     """AdminService.FundSpace. When it returns, all connected nodes know of the payment."""
-    space, directory = request["space"], context.core.directory
-    directory.space(space)
+    space, metadata = request["space"], context.core.metadata
+    metadata.space(space)
     if space == ACCOUNTS:
         raise InvalidRequest("the space of all accounts has none itself")
-    if directory.find_space(ACCOUNTS) is None:
+    if metadata.find_space(ACCOUNTS) is None:
         code: Row = {"bundle": from_path(ACCOUNT).encode(), "files": [], "plan": None}
         await spaces.deploy_space(context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code})
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
@@ -40,9 +40,9 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
 
 async def get_usage(context: AdminContext, request: Row) -> Row:
     """AdminService.GetUsage."""
-    context.core.directory.space(request["space"])
+    context.core.metadata.space(request["space"])
     limit = list_limit(request)
-    use = context.core.directory.usage.spaces.get(request["space"])
+    use = context.core.usage.spaces.get(request["space"])
     found: Row = {"balance": await _balance(context, request["space"])}
     if use is not None:
         found |= {"steps": use.steps, "steps_read": use.read}
@@ -56,7 +56,7 @@ def _most(uses: Uses, limit: int) -> list[Row]:
 
 async def _balance(context: AdminContext, space: str) -> Row | None:
     """None if the space never had one."""
-    balance = next((each for each in context.core.directory.metadata.balances if each.space == space), None)
+    balance = next((each for each in context.core.metadata.current.balances if each.space == space), None)
     if balance is None:
         return None
     reader = f"{context.core.node}@{CLUSTER_AUTHORITY}"

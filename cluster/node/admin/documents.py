@@ -252,11 +252,11 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
     position = request["position"] or {"epoch": 0, "index": 0}
     place = (position["epoch"], position["index"])
     order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
-    directory = context.core.directory
-    if deployed_code(order, document.space, directory) is None:
+    metadata = context.core.metadata
+    if deployed_code(order, document.space, metadata) is None:
         await context.system_document.catch_up()  # it may have been deployed just now, through another node
-        directory.space(document.space)
-        if deployed_code(order, document.space, directory) is None:
+        metadata.space(document.space)
+        if deployed_code(order, document.space, metadata) is None:
             raise InvalidRequest(f"the code of {order.source} was never deployed to the space {document.space}")
     return await _send(context, Kind.FORK, document, principal, order)
 

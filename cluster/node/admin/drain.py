@@ -37,7 +37,7 @@ async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_docume
     """
     name = request["node_id"]
     standing = _STANDINGS.get(request["standing"])
-    metadata = core.directory.metadata
+    metadata = core.metadata.current
     node = system_document.registered_node(name)
     decommissioned = not node.belongs and standing is Standing.DECOMMISSIONING
     leaving = node.standing is Standing.DECOMMISSIONING and standing is Standing.DRAINING  # that takes its leaderships too
@@ -52,13 +52,13 @@ async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_docume
         return _standing_row(core, node, blockers, changed=False)
     message = {"do": "standing", "node": name, "standing": standing, "expected": metadata.members_epoch}
     answer = await system_document.decide("node", message)
-    return _standing_row(core, registry.get(core.directory.metadata.nodes, name), [], changed=answer["changed"])
+    return _standing_row(core, registry.get(core.metadata.current.nodes, name), [], changed=answer["changed"])
 
 
 def _blockers(core: NodeCore, nodes: list[NodeStatus], node: RegisteredNode, standing: Standing) -> list[Blocker]:
     if standing is Standing.ACTIVE or standing <= node.standing:
         return []
-    metadata = core.directory.metadata
+    metadata = core.metadata.current
     shards = core.router.map.shards
     alive = {each.node for each in nodes if each.state in (State.ALIVE, State.SUSPECT)}
     active = {each.node for each in metadata.nodes if each.standing is Standing.ACTIVE} & alive
@@ -105,7 +105,7 @@ def _empty_nodes(core: NodeCore) -> list[NodeId]:
     """Nodes being decommissioned that have no replica, by the shard map and the configurations of shards led here. None of
     them is empty while its code may be needed.
     """
-    leaving = [each.node for each in core.directory.metadata.nodes if each.standing is Standing.DECOMMISSIONING]
+    leaving = [each.node for each in core.metadata.current.nodes if each.standing is Standing.DECOMMISSIONING]
     if not leaving or core.code_spreads or not _is_map_confirmed(core):
         return []
     holders = {place.node for shard in core.router.map.shards for place in shard.replicas}

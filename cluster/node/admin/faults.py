@@ -140,7 +140,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
         await context.system_document.send("isolate", {"shard": shard, "index": index, "offset": offset, "reason": reason})
         return {"document": document}
     core.halts.check(replica, core.now_ms, unsafe=unsafe)
-    if not RULES[core.directory.semantics].isolates:
+    if not RULES[core.metadata.semantics].isolates:
         await context.system_document.send(REQUIRE_CHANNEL, {"protocol": HALTS_PROTOCOL_VERSION})
     core.halts.isolate(replica, reason, core.now_ms, unsafe=unsafe)
     return {"document": document, "pending": True}
@@ -175,7 +175,7 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
 async def list_divergences(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ListDivergences. Observers get only the name of a field: the path in it has keys of what the field holds."""
     core, who = context.core, Principal.parse(principal)
-    access = core.directory.metadata.access
+    access = core.metadata.current.access
     rows = []
     for each in core.divergences.reports.listed(lambda name: core.replicas.get(core.router.shard_of(*name))):
         sees_contents = not access.secure or access.allows(who, Role.OWNER, each.space)

@@ -47,7 +47,7 @@ async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenan
     if not node.belongs:
         raise NodeRemoved(f"node {node.node} was removed from the cluster for good", node=node.node)
     now_ms = context.wall_ms()
-    settings = core.directory.metadata.placement
+    settings = core.metadata.current.placement
     ends = request.duration_ms == 0
     if ends and settings.maintained(now_ms) != node.node:
         return SetMaintenanceResponse(current_maintenance(context))

@@ -158,7 +158,7 @@ def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeI
 
 
 def _not_to_lead(context: AdminContext) -> frozenset[NodeId]:
-    metadata = context.core.directory.metadata
+    metadata = context.core.metadata.current
     return not_to_lead(metadata.nodes, metadata.placement.maintained(context.wall_ms()))
 
 

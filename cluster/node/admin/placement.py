@@ -39,7 +39,7 @@ async def explain_placement_as_leader(context: AdminContext, request: ExplainPla
     core = context.core
     replica = serving_replica(core, SYSTEM_SHARD)
     controller = core.placement.controller
-    settings = core.directory.metadata.placement
+    settings = core.metadata.current.placement
     plan = controller.plan
     no_plan = NO_PLAN_YET if core.placement.automatic else PLACEMENT_OFF
     response = ExplainPlacementResponse(
@@ -99,10 +99,10 @@ async def freeze_placement(context: AdminContext, request: Row) -> Row:
         if shard is not None:
             find_shard(core.router.map, shard)
             await _decide(context, {})  # changes nothing: now this node knows what was frozen at others
-            before = set(core.directory.metadata.placement.frozen_shards)
+            before = set(core.metadata.current.placement.frozen_shards)
             change = {"frozen_shards": sorted(before | {shard} if frozen else before - {shard})}
         answer = await _decide(context, change)
-    now = core.directory.metadata.placement
+    now = core.metadata.current.placement
     return {"frozen": now.frozen, "frozen_shards": list(now.frozen_shards), "changed": answer["changed"]}
 
 

@@ -32,7 +32,7 @@ HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
 
 def recent_work(context: AdminContext, caller: str) -> Row:
     """The field `recent_work` of GetStatus."""
-    found = context.core.directory.work.summary()
+    found = context.core.work.summary()
     now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
@@ -46,7 +46,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
         "packets": [{"peer": peer, **each._asdict()} for peer, each in context.packets.recent(now_ms / 1000).items()],
         "peers_hanging": _hanging(context, now_ms),
     }
-    access = context.core.directory.metadata.access
+    access = context.core.metadata.current.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
     told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
     if found.longest is not None:
@@ -97,7 +97,7 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
     recent = [each for each in context.handler_failures if wall_ms - each.time_ms < SLICES * SLICE_S * 1000]
     last = {each.document.space: each for each in recent}
     for name, count in Counter([each.document.space for each in recent]).most_common(SHOWN_MAX):
-        space = context.core.directory.find_space(name)
+        space = context.core.metadata.find_space(name)
         replaced_ms = space.deployed_ms if space is not None and space.deployments > 1 else math.inf
         yield {
             "space": name,

@@ -52,7 +52,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
 def _evidence_row(context: AdminContext, question: Row) -> Row:
     core, stored = context.core, question["archive_id"]
     archive = core.archiver.identity.locate(stored) if stored and core.archiver is not None else b""
-    directories = {each.node: each.directory for each in core.directory.metadata.nodes if each.directory}
+    directories = {each.node: each.directory for each in core.metadata.current.nodes if each.directory}
     ends = {ShardId(row["shard_id"]): LogIndex(row["index"]) for row in question["ends"]}
     evidence = gather_evidence(core.replicas, directories | {core.node: core.liveness.store_id}, archive, ends)
     return {
@@ -126,7 +126,7 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     plan = replace(plan, next_shard=request.get("next_shard_id", 0), version=request.get("version", 0))
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
-    decided = context.core.directory.metadata.shard_map
+    decided = context.core.metadata.current.shard_map
     for report in plan.split_reports(decided) if decided is not None else ():
         answer = await context.system_document.send("divided", report)
         await context.system_document.wait_for_version(answer["version"])
@@ -252,7 +252,7 @@ async def list_recoveries(context: AdminContext, request: Row) -> Row:
             ],
             "dead": each.dead,
         }
-        for each in context.core.directory.metadata.recoveries
+        for each in context.core.metadata.current.recoveries
     ]
     return {"recoveries": rows}
 

@@ -22,7 +22,7 @@ from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.membership.shared_secrets import lacks_secrets
 from cluster.placement.tolerance import Tolerance
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.program import OPERATOR
 
 NEWEST_S: Final = 5.0
@@ -61,7 +61,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     return {
         "changed": changed,
         "nodes_lacking": await _nodes_lacking(context, known_access(context).secrets.number),
-        "recent": _recent(context.core.directory.metadata, (now_s - RECENT_S) * 1000),
+        "recent": _recent(context.core.metadata.current, (now_s - RECENT_S) * 1000),
     }
 
 
@@ -136,8 +136,8 @@ async def _check_all_known(context: AdminContext) -> None:
     """
     with suppress(TimeoutError):
         async with asyncio.timeout(NEWEST_S):
-            await wait_until(lambda: context.core.connected.isdisjoint(_unknown(context.core.directory.metadata)))
-    if missing := _unknown(context.core.directory.metadata):
+            await wait_until(lambda: context.core.connected.isdisjoint(_unknown(context.core.metadata.current)))
+    if missing := _unknown(context.core.metadata.current):
         raise InvalidRequest(
             f"{', '.join(missing)} never ran, and could not join with secrets that were replaced: start first what is "
             "missing, or remove it (moot node decommission)"
@@ -162,7 +162,7 @@ async def _nodes_lacking(context: AdminContext, number: int) -> list[str]:
                     return
             await asyncio.sleep(LOOK_S)
 
-    members = {each.node for each in context.core.directory.metadata.nodes if each.belongs}
+    members = {each.node for each in context.core.metadata.current.nodes if each.belongs}
     lacking = members - known_access(context).distrusted - {context.core.node}
     with suppress(TimeoutError):
         async with asyncio.timeout(SPREAD_S):

@@ -24,8 +24,8 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
     """AdminService.ConfigureSpace. When it returns, all connected nodes know the settings."""
     if CODE in request["settings"]:
         return await _restrict_code(context, request)
-    directory = context.core.directory
-    space = directory.space(request["space"])
+    metadata = context.core.metadata
+    space = metadata.space(request["space"])
     given = {name: parse(name, value) for name, value in sorted(request["settings"].items())}
     if space.name == ACCOUNTS:
         raise InvalidRequest("the space of all accounts is the cluster's own")
@@ -33,7 +33,7 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest(f"nothing is to be changed; a space has the settings {', '.join(SETTINGS)}")
     if newer := sorted(NEWER.intersection(given)):
         access.check_releases(context, f"set {', '.join(newer)}")
-    if directory.semantics == SEMANTICS_MIN:
+    if metadata.semantics == SEMANTICS_MIN:
         raise InvalidRequest(
             "nodes of release 0.1 may still take part, and they know no settings; deploy new code with this release first"
         )
@@ -59,14 +59,14 @@ async def _restrict_code(context: AdminContext, request: Row) -> Row:
     access.check_releases(context, "refuse code in Python")
     message = {"do": "restrict_code", "space": request["space"], "wasm_only": wanted == "wasm", "reason": request["reason"]}
     answer = await access.decide(context, message)
-    await spaces.wait_until_known(context, context.core.directory.metadata.version)
+    await spaces.wait_until_known(context, context.core.metadata.current.version)
     return answer
 
 
 async def get_space_settings(context: AdminContext, request: Row) -> Row:
     """AdminService.GetSpaceSettings."""
-    directory = context.core.directory
-    found = directory.settings.by_space.get(directory.space(request["space"]).name)
+    metadata = context.core.metadata
+    found = metadata.settings.by_space.get(metadata.space(request["space"]).name)
     given = given_settings(found)
     return {
         "settings": [
@@ -76,7 +76,7 @@ async def get_space_settings(context: AdminContext, request: Row) -> Row:
         + [
             {
                 "name": CODE,
-                "value": '"wasm"' if request["space"] in directory.metadata.wasm_only else "",
+                "value": '"wasm"' if request["space"] in metadata.current.wasm_only else "",
                 "usual": "any",
                 "legal": str(LANGUAGES),
                 "about": "what new code may be written in; only operators of a secure cluster change it",

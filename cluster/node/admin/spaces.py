@@ -68,12 +68,12 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     """AdminService.DeploySpace. Raises InvalidBundle, with every finding, when the code may not follow what is there."""
     if request["settings"]:
         raise InvalidRequest("a deployment brings no settings: call ConfigureSpace")
-    directory = context.core.directory
+    metadata = context.core.metadata
     name = request["space"]
     given = _bundle_of(request)
     _check_language(context, name, python=not decode(given).manifest)  # before anything runs it
     plan = _plan_of(request["plan"])
-    before = directory.find_space(name)
+    before = metadata.find_space(name)
     deployed = context.core.bundle(before.code_hash) if before is not None else None
     load = context.code.loader.load
     bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
@@ -91,7 +91,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     }
     answer = await _propose(context, message, bundle)
     await wait_until_known(context, answer["version"], program.code_hash)  # here it is already, while `program` is held
-    space = _space_row(context.core, directory.space(name))
+    space = _space_row(context.core, metadata.space(name))
     return {"space": space, "changed": answer["changed"], **told}
 
 
@@ -102,7 +102,7 @@ async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
         return await send("deploy", message | {"bundle": base64.b64encode(bundle).decode()})
     parts = [bundle[at : at + PART_BYTES_MAX] for at in range(0, len(bundle), PART_BYTES_MAX)]
     message = message | {"parts": [bundle_hash(part).hex() for part in parts]}
-    if {bundle_hash(part) for part in parts} <= set(context.core.directory.metadata.parts):
+    if {bundle_hash(part) for part in parts} <= set(context.core.metadata.current.parts):
         with suppress(InvalidBundle):  # a new leader may have the decisions from a snapshot, and not the parts
             return await send("deploy_parts", message)  # the caller comes again, because the leader still compiled
     for part in parts:
@@ -125,7 +125,7 @@ def _check_releases(context: AdminContext, bundle: bytes) -> None:
 
 def _check_language(context: AdminContext, space: str, *, python: bool) -> None:
     """Raises InvalidBundle for code in Python where operators allow none."""
-    if python and space in context.core.directory.metadata.wasm_only:
+    if python and space in context.core.metadata.current.wasm_only:
         raise InvalidBundle(
             f"language: space {space} takes WebAssembly only, because Python would run in the processes of the nodes; "
             f"write it in another language (moot new --help), or ask an operator: moot space settings {space} --reset code",
@@ -170,7 +170,7 @@ def _other_space(context: AdminContext, space: Space, newest: Program, after: Pr
     had, has = document_place(newest), document_place(after)
     if had == has:
         return ""
-    free = next(name for number in count(2) if context.core.directory.find_space(name := f"{space.name}{number}") is None)
+    free = next(name for number in count(2) if context.core.metadata.find_space(name := f"{space.name}{number}") is None)
     return (
         f" if {has} shall replace {had}, which {space.deployed_by} deployed there; or else deploy it under another name, "
         f"such as {free}"
@@ -179,7 +179,7 @@ def _other_space(context: AdminContext, space: Space, newest: Program, after: Pr
 
 async def _programs(context: AdminContext, *codes: bytes) -> list[Program]:
     """Deployed code, which this node may have to compile first."""
-    return await context.code.run_long(lambda: [context.core.directory.program(code) for code in codes])
+    return await context.code.run_long(lambda: [context.core.programs.get(code) for code in codes])
 
 
 def _predecessors(space: Space, code: bytes) -> list[bytes]:
@@ -227,7 +227,7 @@ async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan
 async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -> FindHeldResponse:
     """Raises NotLeader or Unavailable. Others are served between the pieces that are read."""
     plan = Plan(request.keys, request.prefix, request.percent)
-    search = HeldValues(request.space, frozenset(request.fields), plan)
+    search = HeldValues(request.space, frozenset(request.fields), plan, context.core.programs)
     while not search.complete:
         replica = _whole_replica(context.core, request)
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
@@ -251,7 +251,7 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
     """
     await context.system_document.wait_for_version(version)
     core = context.core
-    compilations, versions = core.directory.compilations, core.metadata_sync.versions
+    compilations, versions = core.programs.compilations, core.metadata_sync.versions
     for _ in range(KNOWN_WAIT_MS // KNOWN_POLL_MS):
         told = all(versions.get(node, 0) >= version for node in core.connected)
         if told and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
@@ -261,8 +261,8 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
 
 async def roll_back_space(context: AdminContext, request: Row) -> Row:
     """AdminService.RollbackSpace. Raises InvalidRequest when there is no earlier deployment."""
-    directory = context.core.directory
-    space = directory.space(request["space"])
+    metadata = context.core.metadata
+    space = metadata.space(request["space"])
     before = space.behind()
     if before is None:
         raise InvalidRequest(f"space {space.name} has no earlier deployment to go back to")
@@ -276,17 +276,17 @@ async def roll_back_space(context: AdminContext, request: Row) -> Row:
     message = {"space": space.name, "returns": returns, "expected": space.deployments}
     answer = await context.system_document.send("rollback", message)
     await wait_until_known(context, answer["version"], before.code_hash)
-    row = _space_row(context.core, directory.space(space.name))
+    row = _space_row(context.core, metadata.space(space.name))
     return {"space": row, "returns": returns, "fields_dropped": list(dropped)}
 
 
 async def retry_upgrades(context: AdminContext, request: Row) -> Row:
     """AdminService.RetryUpgrades."""
-    directory = context.core.directory
-    space = directory.space(request["space"])
+    metadata = context.core.metadata
+    space = metadata.space(request["space"])
     answer = await context.system_document.send("retry", {"space": space.name})
     await context.system_document.wait_for_version(answer["version"])
-    return {"space": _space_row(context.core, directory.space(space.name))}
+    return {"space": _space_row(context.core, metadata.space(space.name))}
 
 
 # -- showing -------------------------------------------------------------------------------------------------------------
@@ -294,7 +294,7 @@ async def retry_upgrades(context: AdminContext, request: Row) -> Row:
 
 async def list_spaces(context: AdminContext, request: Row) -> Row:
     """AdminService.ListSpaces."""
-    spaces = context.core.directory.metadata.spaces
+    spaces = context.core.metadata.current.spaces
     checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not pass it on
     exposures = [row for space in checked for row in await _exposures(context, space)]
     return {"spaces": [_space_row(context.core, space) for space in spaces], "exposures": exposures}
@@ -316,7 +316,7 @@ async def _exposures(context: AdminContext, space: Space) -> list[Row]:
 async def get_space(context: AdminContext, request: Row) -> Row:
     """AdminService.GetSpace. Documents are counted in the shards that this node leads."""
     core = context.core
-    space = core.directory.space(request["space"])
+    space = core.metadata.space(request["space"])
     (program,) = await _programs(context, space.code_hash)
     counts: dict[bytes, int] = {}
     failed: list[Row] = []
@@ -327,7 +327,7 @@ async def get_space(context: AdminContext, request: Row) -> Row:
     return {
         "space": _space_row(core, space),
         "schema": msgspec.json.encode(program.schema()),
-        "settings": given_settings(core.directory.settings.by_space.get(space.name)),
+        "settings": given_settings(core.metadata.settings.by_space.get(space.name)),
         "timeline": [_deployment_row(each) for each in space.walked],
         "documents": [{"code_hash": code, "documents": counts[code]} for code in sorted(counts)],
         "failed_upgrades": failed,

@@ -57,7 +57,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     no_help = {each.node for each in lagging} | set(context.peer_refusals())
     useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count for a majority
     ahead_ms, right_in_ms = await documents_ahead(core)
-    served = not leaderless and not under_replicated and core.directory.metadata.version > 0
+    served = not leaderless and not under_replicated and core.metadata.current.version > 0
     return {
         "cluster_id": context.cluster_id,
         "node_id": core.node,
@@ -76,7 +76,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shards_reserved": core.recovery.reserved,
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
-        "copies_wanted": core.directory.metadata.placement.replication_factor,
+        "copies_wanted": core.metadata.current.placement.replication_factor,
         "failure_domains": _failure_domains(nodes, tolerance),
         "shard_map_version": core.router.map.version,
         "healthy": served and not lagging and not problems,
@@ -92,7 +92,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
         "archive": _archive_progress(core),
-        "alarms_held": core.directory.metadata.held_alarms.unreleased,
+        "alarms_held": core.metadata.current.held_alarms.unreleased,
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
@@ -186,7 +186,7 @@ def _voters_of(configuration: Configuration) -> Voters:
 
 def current_maintenance(context: AdminContext) -> Maintenance | None:
     """The node that is under maintenance now, if there is one."""
-    settings = context.core.directory.metadata.placement
+    settings = context.core.metadata.current.placement
     node = settings.maintained(context.wall_ms())
     return None if node is None else Maintenance(node, settings.maintenance_until_ms)
 
@@ -228,7 +228,7 @@ def _archive_progress(core: NodeCore) -> Row | None:
         "keeps_versions": archiver.uploads.keeps_versions,
         "replaces": archiver.uploads.replaces,
         "lacks_files": archiver.files.behind,
-        "files_to_fetch": len(core.directory.files.away),
+        "files_to_fetch": len(core.files.away),
         "archive_id": archiver.identity.id.hex(),
         "unidentified": not archiver.identity.id,
         "shards_without_packs": sorted(archiver.without_packs),
@@ -243,7 +243,7 @@ def _secrets_status(context: AdminContext) -> Row | None:
     """Which secrets this node has; None in a plain cluster."""
     if context.security is None or context.security.secrets is None:
         return None
-    wanted, number = context.core.directory.metadata.access.secrets, context.security.secrets.number
+    wanted, number = context.core.metadata.current.access.secrets, context.security.secrets.number
     told = {"number": number, "wanted": wanted.number, "made_by": wanted.made_by}
     return {**told, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 

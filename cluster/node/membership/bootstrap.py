@@ -57,7 +57,7 @@ from cluster.node.membership.data_directory import (
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.open_files import open_files
 from cluster.session.failures import error_of
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
 from cluster.shardmap.nodes import Nodes

@@ -44,7 +44,7 @@ from cluster.node.membership.copies import check_not_running
 from cluster.node.membership.shared_secrets import SharedSecrets, may_give
 from cluster.node.system_document import SystemDocumentClient, refusal_of
 from cluster.session.failures import failure_of
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system import nodes as requests
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import RegisteredNode, Standing
@@ -139,7 +139,7 @@ class JoinServer:
             registered = await self._register(introduction, invitation)
             if registered and secrets is not None:
                 _audit(introduction, "ok")
-            metadata = self._core.directory.encode()
+            metadata = self._core.metadata.encode()
             given = self._given(introduction, secrets, invited=registered and bool(invitation)) if secrets is not None else ""
             return Introduced(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=given)
         except ClusterError as error:
@@ -181,18 +181,18 @@ class JoinServer:
         return await self._system_document.send("join", {name: node[name] for name in node if name != "do"} | more)
 
     def _access_of(self, node: str) -> NodeAccess:
-        return self._core.directory.metadata.access.node(node) or NodeAccess(NodeId(node))
+        return self._core.metadata.current.access.node(node) or NodeAccess(NodeId(node))
 
     def _has_old_nodes(self) -> bool:
         """Whether a node of the cluster may not know the channel `join`. Once that was used, they all do."""
-        metadata, versions = self._core.directory.metadata, self._versions()
+        metadata, versions = self._core.metadata.current, self._versions()
         others = [each.node for each in metadata.nodes if each.belongs and each.node != self._core.node]
         return metadata.access == NO_ACCESS and any(versions.get(node, 0) < ACCESS_PROTOCOL_VERSION for node in others)
 
     def _given(self, introduction: Introduction, secrets: SharedSecrets, *, invited: bool) -> str:
         """The secrets for a node that was let in and has none, or older ones; empty if it needs none."""
         lacks = invited or introduction.secrets < secrets.number
-        return secrets.text if lacks and may_give(secrets, self._core.directory.metadata.access) else ""
+        return secrets.text if lacks and may_give(secrets, self._core.metadata.current.access) else ""
 
     async def _check_proof(self, introduction: Introduction, proof: Proof | None, secrets: SharedSecrets) -> str:
         """Check that a node has the secrets of the cluster and its own key, or else an invitation. Returns the digest of
@@ -205,7 +205,7 @@ class JoinServer:
         name = proof.uri.rpartition("/")[2]
         if (name, proof.key.hex()) != (introduction.node, introduction.key):
             raise IdentityFenced(f"the certificate is that of {name}, not of {introduction.node}", node=name)
-        self._core.directory.metadata.access.check_trusted(name)
+        self._core.metadata.current.access.check_trusted(name)
         known = self._access_of(name).key
         if proof.counts(known):
             return ""
@@ -231,7 +231,7 @@ class JoinServer:
         except ValueError:
             digest = ""
         for _ in range(INVITATION_LOOKS if secret else 1):
-            known = self._core.directory.metadata.access.invitations
+            known = self._core.metadata.current.access.invitations
             found = next((each for each in known if each.secret.hex() == digest), None)
             if found is not None and found.admits(directory, self._core.cluster_time.read(self._core.now_ms)):
                 return digest
@@ -244,7 +244,7 @@ class JoinServer:
         """Register the node unless the registry has it as it is. Returns whether it was registered. Raises ClusterError."""
         self._check_release_and_cluster(introduction)
         newcomer = _node_of(introduction, self._clock_ms())
-        nodes = self._core.directory.metadata.nodes
+        nodes = self._core.metadata.current.nodes
         if not nodes:
             if introduction.cluster_id:
                 self._on_new_address(newcomer)
@@ -266,7 +266,7 @@ class JoinServer:
             answer = await self.register(register_message(newcomer), access, invitation)
         except HandlerRefused as refused:
             # Another node was registered meanwhile. If this node knows that already, the next line raises the precise error.
-            registry.registered(self._core.directory.metadata.nodes, newcomer)
+            registry.registered(self._core.metadata.current.nodes, newcomer)
             error = refusal_of(refused)
             if isinstance(error, InvitationInvalid | IdentityFenced):
                 raise error from None
@@ -276,7 +276,7 @@ class JoinServer:
 
     def _check_release_and_cluster(self, introduction: Introduction) -> None:
         """Raises ReleaseMismatch or WrongCluster."""
-        version_min = required_version(self._core.directory.metadata)
+        version_min = required_version(self._core.metadata.current)
         if introduction.version_max < version_min or introduction.version_min > PROTOCOL_VERSION_MAX:
             raise ReleaseMismatch(
                 f"release {introduction.release} speaks protocol {introduction.version_min} to {introduction.version_max}, and "
@@ -295,7 +295,7 @@ class JoinServer:
         """Raises ConfigurationInvalid if this node began alone and never said where it is reached: a newcomer would look for it
         on its own machine.
         """
-        own = registry.find(self._core.directory.metadata.nodes, self._core.node)
+        own = registry.find(self._core.metadata.current.nodes, self._core.node)
         if own is not None and is_wildcard(own.host):
             raise ConfigurationInvalid(
                 f"node {own.node} listens on {own.host}, and nothing says where others reach it: set `advertise` on {own.node} "

@@ -138,8 +138,8 @@ class Membership:
 
     def follow(self) -> None:
         """Dial the nodes that belong to the cluster and no others. Called at start and after every new decision."""
-        nodes, epoch = self.nodes, self._core.directory.metadata.members_epoch
-        access = self._core.directory.metadata.access
+        nodes, epoch = self.nodes, self._core.metadata.current.members_epoch
+        access = self._core.metadata.current.access
         own = registry.find(nodes, self._core.node)
         if own is not None and not own.belongs:
             self._fail(NodeRemoved(f"node {own.node} was removed from the cluster for good", node=own.node))
@@ -168,7 +168,7 @@ class Membership:
         removed = [each.node for each in others if not each.belongs]
         if removed:
             self._gossip.remove(removed, epoch)
-        self._save_nodes(self._core.directory.metadata.nodes)
+        self._save_nodes(self._core.metadata.current.nodes)
 
     @property
     def drained(self) -> bool:
@@ -184,7 +184,7 @@ class Membership:
 
     @property
     def _maintained(self) -> NodeId | None:
-        return self._core.directory.metadata.placement.maintained(self._clock_ms())
+        return self._core.metadata.current.placement.maintained(self._clock_ms())
 
     def on_barred(self, node: NodeId) -> None:
         """A peer refuses connections because it knows that this node was removed. `keep_registered` asks that peer at once,
@@ -226,16 +226,16 @@ class Membership:
     @property
     def _others(self) -> list[RegisteredNode]:
         """The nodes to which this one introduces itself."""
-        left_out = {self._core.node, *self._core.directory.metadata.access.distrusted}
+        left_out = {self._core.node, *self._core.metadata.current.access.distrusted}
         return [each for each in self.nodes if each.belongs and each.node not in left_out]
 
     @property
     def _wanted(self) -> SecretsInForce:
-        return self._core.directory.metadata.access.secrets
+        return self._core.metadata.current.access.secrets
 
     @property
     def _lacks_secrets(self) -> bool:
-        return lacks_secrets(self._secrets, self._core.directory.metadata.access)
+        return lacks_secrets(self._secrets, self._core.metadata.current.access)
 
     async def _get_secrets(self, others: list[RegisteredNode], wake: Callable[[], None]) -> None:
         """Ask for the newest secrets where they were made. That node may be gone, so ask some others too."""
@@ -247,7 +247,7 @@ class Membership:
     @property
     def _announced(self) -> bool:
         """Whether the cluster knows the key and the address for clients of this node."""
-        known = self._core.directory.metadata.access.node(self._core.node) or NodeAccess(self._core.node)
+        known = self._core.metadata.current.access.node(self._core.node) or NodeAccess(self._core.node)
         return self._access is None or known == self._access
 
     def _warn_unless_announced(self) -> None:
@@ -267,7 +267,7 @@ class Membership:
 
     async def _register_alone(self, register: Callable[[dict[str, object]], Awaitable[object]]) -> bool:
         config = self._config
-        if not self._core.directory.metadata.nodes:
+        if not self._core.metadata.current.nodes:
             return False
         own = msgspec.structs.replace(
             initial_registration(configured_node(config)),
@@ -275,7 +275,7 @@ class Membership:
             host_label=config.labels.get("host", ""),
             zone=config.labels.get("zone", ""),
         )
-        nodes = self._core.directory.metadata.nodes
+        nodes = self._core.metadata.current.nodes
         try:
             if registry.registered(nodes, own) is not nodes or not self._announced:
                 await register(register_message(own))
@@ -376,7 +376,7 @@ class Membership:
     @property
     def nodes(self) -> tuple[RegisteredNode, ...]:
         """Every node that is or was in the cluster, as far as this one knows."""
-        return self._core.directory.metadata.nodes or self._initial_nodes
+        return self._core.metadata.current.nodes or self._initial_nodes
 
     def node_statuses(self) -> list[NodeStatus]:
         """The status of every node of the cluster. A node that gossip has never met is DEAD, and so is a stolen one at once:
@@ -388,7 +388,7 @@ class Membership:
         rows = [
             NodeStatus(own.node, own.address, own.tags, State.ALIVE, own.generation, registered.get(own.node), core.own_load)
         ]
-        met, access = {view.node for view in core.members()}, self._core.directory.metadata.access
+        met, access = {view.node for view in core.members()}, self._core.metadata.current.access
         distrusted = access.distrusted
         rows += [
             NodeStatus(each.node, _address(each), Tags(each.host_label, each.zone), State.DEAD, 0, each)

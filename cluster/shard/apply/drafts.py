@@ -26,8 +26,9 @@ from cluster.errors import InvalidPayload, UnknownDocument
 from cluster.ids import DocumentId, check_channel, check_key, check_space
 from cluster.session.operations import Operation
 from cluster.shard.apply import erasures, forks, thaws
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 
 NO_PARAMETERS = b"{}"
 """An empty payload means this (documents.proto)."""
@@ -47,7 +48,11 @@ class Draft(NamedTuple):
 class Leader(Protocol):
     """What the leader of a shard knows of its documents (`cluster.shard.proposals.batcher`)."""
 
-    directory: Directory
+    @property
+    def metadata(self) -> MetadataCache: ...
+
+    @property
+    def programs(self) -> ProgramCache: ...
 
     def find(self, operation: Operation) -> LiveDocument | None:
         """The document; None if there never was one. Raises CodeMissing, StaleRoute or StorageDamaged."""
@@ -99,7 +104,7 @@ def answer(leader: Leader, operation: Operation) -> Draft:
     depends on the ask. What is known of the ask here only helps to read other spellings of the value.
     """
     code_hash, payload = leader.code_of(operation), operation.payload
-    settings = leader.directory.program(code_hash).settings
+    settings = leader.programs.get(code_hash).settings
     leader.check_asked(operation)
     try:
         given = parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
@@ -131,13 +136,13 @@ def delivery(leader: Leader, operation: Operation) -> Draft:
 
 def repair(leader: Leader, operation: Operation) -> Draft:
     code_hash = leader.code_of(operation)
-    settings = leader.directory.program(code_hash).settings
+    settings = leader.programs.get(code_hash).settings
     return Draft(REPAIR_CHANNEL, check_order(operation.payload, settings), code_hash)
 
 
 def thaw(leader: Leader, operation: Operation) -> Draft:
     leader.code_of(operation)  # there must be such a document
-    code_hash, payload = thaws.check_order(leader.find(operation), operation.payload, leader.directory)
+    code_hash, payload = thaws.check_order(leader.find(operation), operation.payload, leader.programs)
     return Draft(THAW_CHANNEL, payload, code_hash)
 
 
@@ -145,12 +150,12 @@ def fork(leader: Leader, operation: Operation) -> Draft:
     check_space(operation.space)
     check_key(operation.key)
     target = DocumentId(operation.space, operation.key)
-    code_hash, payload = forks.check_order(target, operation.payload, leader.directory)
+    code_hash, payload = forks.check_order(target, operation.payload, leader.metadata, leader.programs)
     return Draft(FORK_CHANNEL, payload, code_hash)
 
 
 def erasure(leader: Leader, operation: Operation) -> Draft:
-    erasures.check_order(operation.payload, leader.directory)
+    erasures.check_order(operation.payload, leader.metadata)
     live = leader.find(operation)
     if live is None or not live.epoch:
         raise UnknownDocument(f"{operation.space}/{operation.key} was never created")

@@ -24,9 +24,9 @@ from cluster.shard.apply.events import note_events
 from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
 from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 
 PRINCIPALS_KEPT_MAX = 4096
@@ -65,19 +65,19 @@ class RunningMarker(Protocol):
 class CommandRunner:
     """Runs commands on the documents of one shard. report: called with each command whose handler has failed."""
 
-    __slots__ = ("_cache", "_directory", "_limits", "_marker", "_principals", "_report", "_shard", "sessions_refused_ms")
+    __slots__ = ("_cache", "_limits", "_marker", "_principals", "_programs", "_report", "_shard", "sessions_refused_ms")
 
     def __init__(
         self,
         shard: ShardId,
         cache: DocumentCache,
-        directory: Directory,
+        programs: ProgramCache,
         marker: RunningMarker,
         report: Callable[[LiveDocument, LogCommand, Outcome, Context], None],
     ) -> None:
         self._shard = shard
         self._cache = cache
-        self._directory = directory
+        self._programs = programs
         self._marker = marker
         self._report = report
         self._principals: dict[str, Principal] = {}
@@ -143,7 +143,7 @@ class CommandRunner:
                 if live.program is not None:
                     settings = live.program.settings
                 elif command.kind in NEED_CODE:
-                    settings = self._directory.program(command.code_hash).settings
+                    settings = self._programs.get(command.code_hash).settings
                 unchecked, answers = _unchecked_code(live, task), answers_of(live)
                 existence_touched |= command.kind not in _KEEPS_EXISTENCE
                 # One entry can delete a document and create it again. What is erased is in rows of its own.
@@ -207,7 +207,7 @@ class CommandRunner:
                 sender,
                 command.payload,
                 task.entry.now_ms,
-                self._directory.program,
+                self._programs.get,
                 task.seeds[offset],
                 self._limits,
                 self._shard,

@@ -9,9 +9,9 @@ from msgspec import Struct
 from cluster.ids import LogIndex, ShardId
 from cluster.session.operations import Reply
 from cluster.shard.apply.answers import Origin
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument, Ran
 from cluster.shard.model.entries import Abort, Entry, Isolation
+from cluster.shard.model.metadata_cache import MetadataCache
 
 
 class Task(Struct):
@@ -28,7 +28,7 @@ class Task(Struct):
     """
 
     shard: ShardId
-    directory: Directory
+    metadata: MetadataCache
     index: LogIndex
     entry: Entry
     seeds: list[bytes]
@@ -47,6 +47,4 @@ class Task(Struct):
 
     def is_isolated(self, offset: int) -> bool:
         """Whether the shard's log or the system document isolates a command."""
-        return self.isolates and (
-            offset in self.isolated or self.directory.isolated(self.shard, self.index, offset) is not None
-        )
+        return self.isolates and (offset in self.isolated or self.metadata.isolated(self.shard, self.index, offset) is not None)

@@ -15,7 +15,10 @@ uploads          files that clients are uploading
 settings         what owners have set for their spaces
 usage            what documents cost, and the balances of spaces
 recent_work      whose work took the time of this node lately
-fair_shares           what spaces and principals have cost a node lately
+fair_shares      what spaces and principals have cost a node lately
 traces           what a node knows of the traces that go through it
-directory        the cluster's decisions as one node knows them, and compiled code
+read_observer    how reads report failures of the author's code
+cluster_metadata the replicated state of the system shard
+metadata_cache   a node's local copy of the cluster metadata
+program_cache    a node's compiled programs
 """

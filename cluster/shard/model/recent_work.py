@@ -78,16 +78,23 @@ class _Slice:
 
 
 class RecentWork:
-    """Of one node. clock: seconds. It stands still until the node sets it, and then nothing is noted. computed_s: how long the
-    processor has worked in this turn.
+    """A record of the work that recently took a node's time.
+
+    clock: elapsed seconds. The default never advances, so nothing is recorded. cpu_clock: the CPU seconds of this thread.
     """
 
-    __slots__ = ("_slices", "clock", "computed_s")
+    __slots__ = ("_cpu_clock", "_slices", "_turn_cpu_s", "clock")
 
-    def __init__(self) -> None:
-        self.clock: Callable[[], float] = lambda: 0.0
-        self.computed_s: Callable[[], float] = lambda: math.inf
+    def __init__(self, clock: Callable[[], float] = float, cpu_clock: Callable[[], float] = lambda: math.inf) -> None:
+        self.clock = clock
+        self._cpu_clock = cpu_clock
+        self._turn_cpu_s = 0.0
+        """The CPU time at which the current turn began."""
         self._slices = Slices(_Slice)
+
+    def begin_turn(self) -> None:
+        """Start measuring the CPU time of a turn."""
+        self._turn_cpu_s = self._cpu_clock()
 
     def turned(self, took_s: float) -> None:
         """The node's loop has worked for so long, on whatever it was."""
@@ -129,7 +136,7 @@ class RecentWork:
         spent_s = now.spent_s
         spent_s[part] = spent_s.get(part, 0.0) + took_s
         longest_s = took_s if once_s is None else min(once_s, took_s)
-        if longest_s >= LONG_S and (computed_s := self.computed_s()) < COMPUTED_MIN * longest_s:
+        if longest_s >= LONG_S and (computed_s := self._cpu_clock() - self._turn_cpu_s) < COMPUTED_MIN * longest_s:
             longest_s = computed_s  # the process was stopped meanwhile, which is nobody's work
         if now.longest is None or longest_s > now.longest[0]:
             now.longest = (longest_s, part)

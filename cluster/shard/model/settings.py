@@ -75,11 +75,11 @@ class KnownSettings:
     may use some spaces, and which. history_ms: how old commands get at least where owners have not said it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, history_ms: float) -> None:
         self.by_space: dict[str, SpaceSettings] = {}
         self.limits: dict[str, Limits] = {}
         self.sites: dict[str, frozenset[str]] = {}
-        self.history_ms = math.inf
+        self.history_ms = history_ms
         self._kept_ms: dict[str, float] = {}
         self._some_cut = False
 

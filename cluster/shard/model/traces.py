@@ -123,9 +123,9 @@ class Traces:
         "waiting",
     )
 
-    def __init__(self) -> None:
-        self.clock: Callable[[], float] = float
-        self.node = NodeId("")
+    def __init__(self, node: NodeId, clock: Callable[[], float] = float) -> None:
+        self.clock = clock
+        self.node = node
         self.since_ms = 0
         self.spans: list[Span] | None = None
         self.waiting: OrderedDict[Origin, tuple[Context, float]] = OrderedDict()

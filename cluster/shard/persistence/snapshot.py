@@ -23,6 +23,8 @@ from cluster.shard.archived import Archived
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
+from cluster.shard.model.files import Files
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
@@ -90,8 +92,10 @@ class StoredShard:
     __slots__ = (
         "_cache",
         "_cut",
+        "_files",
         "_history",
         "_log",
+        "_programs",
         "_records",
         "asked_in_vain",
         "damaged",
@@ -102,7 +106,17 @@ class StoredShard:
         "partial",
     )
 
-    def __init__(self, records: RecordStore, history: HistoryStore, log: ShardLog, cache: DocumentCache) -> None:
+    def __init__(
+        self,
+        records: RecordStore,
+        history: HistoryStore,
+        log: ShardLog,
+        cache: DocumentCache,
+        programs: ProgramCache,
+        files: Files,
+    ) -> None:
+        self._programs = programs
+        self._files = files
         self._records = records
         self._history = history
         self._log = log
@@ -204,7 +218,7 @@ class StoredShard:
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
                 named = Waiting(files=live.stored_waiting.files)
                 self._records.index(batch, self._cache.generation, live.id, named, NOT_WAITING)
-                self._cache.directory.files.doubt(named.files, ())
+                self._files.doubt(named.files, ())
         self._cache.narrow(interval)
         self._records.interval = interval
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))
@@ -304,7 +318,7 @@ class StoredShard:
                 head = decode_head(body)
                 through = max(through, LogIndex(head.applied_through))
                 if head.alive:
-                    self._cache.directory.name_code(head.code_hash, turn.batch)
+                    self._programs.name_code(head.code_hash, turn.batch)
             waiting = waiting_of(body)
             if waiting != NOT_WAITING:
                 self._records.index(turn.batch, partial.generation, document, NOT_WAITING, waiting)
@@ -379,7 +393,7 @@ class StoredShard:
             codes = [command.code_hash for command in row.commands]
             codes += [head.code_hash for head in map(decode_head, filter(None, (row.record, row.later))) if head.alive]
             for code_hash in filter(None, codes):
-                self._cache.directory.name_code(code_hash, batch)
+                self._programs.name_code(code_hash, batch)
 
     def replace_history(self, document: DocumentId, isolation: Isolation, applied: LogIndex, batch: Batch) -> None:
         """Delete a document's history from the entry of an isolated command on, and have it fetched from other replicas."""

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from msgspec import Struct
 
@@ -55,7 +56,6 @@ from cluster.shard.apply.runner import PRINCIPALS_KEPT_MAX
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.causes import UNKNOWN, newest
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
     COMMANDS_MAX,
@@ -67,6 +67,10 @@ from cluster.shard.model.entries import (
     encode_entry,
     is_document,
 )
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.traces import Traces
+from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads.create_on_use import creation
@@ -162,11 +166,28 @@ class _Checked:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class BatcherDependencies:
+    """The node-wide collaborators of `Batcher`.
+
+    One instance serves all replicas of a node, so an idle shard pays for one reference.
+    entropy: returns n random bytes from the operating system, or from a seeded stream in simulation. on_failure: receives bugs
+    in the author's checks.
+    """
+
+    metadata: MetadataCache
+    programs: ProgramCache
+    usage: Usage
+    traces: Traces
+    uploaded_files: Callable[[Voters], UploadedFiles]
+    entropy: Callable[[int], bytes]
+    on_failure: Callable[[HandlerFailure], None]
+
+
 class Batcher:
     """Makes entries for one shard's leader. It is the `Leader` that drafts of commands ask.
 
-    entropy: returns n random bytes from the operating system, or from a seeded stream in simulation. commands_max: per entry.
-    compiled: whether a quorum of the shard's voters has compiled some code. on_failure: is told of bugs in checks.
+    commands_max: per entry. compiled: whether a quorum of the shard's voters has compiled some code.
     """
 
     __slots__ = (
@@ -176,35 +197,29 @@ class Batcher:
         "_creators",
         "_decoded",
         "_deleting",
-        "_entropy",
         "_now_ms",
-        "_on_failure",
         "_principals",
         "_refused",
+        "_shared",
         "_voters",
         "cache",
-        "directory",
         "upgrades",
     )
 
     def __init__(
         self,
         cache: DocumentCache,
-        directory: Directory,
-        entropy: Callable[[int], bytes],
+        shared: BatcherDependencies,
         commands_max: int = COMMANDS_MAX,
         compiled: Callable[[bytes], bool] = lambda code_hash: True,
-        on_failure: Callable[[HandlerFailure], None] = lambda failure: None,
         voters: Voters | None = None,
     ) -> None:
         assert 1 <= commands_max <= COMMANDS_MAX
         self.cache = cache
-        self.directory = directory
-        self._compilations = directory.compilations
-        self._entropy = entropy
-        self._on_failure = on_failure
+        self._shared = shared
+        self._compilations = shared.programs.compilations
         self._voters = voters
-        self.upgrades = Upgrades(directory, compiled)
+        self.upgrades = Upgrades(shared.metadata, shared.programs, compiled)
         self._commands_max = commands_max
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
@@ -379,9 +394,9 @@ class Batcher:
 
         If the node ended instead, the gateway would send the operation to the next leader, and that would end too.
         """
-        error_id, document = self._entropy(8).hex(), DocumentId(operation.space, operation.key)
+        error_id, document = self._shared.entropy(8).hex(), DocumentId(operation.space, operation.key)
         told = "".join(traceback.format_exception(error))
-        self._on_failure(HandlerFailure(error_id, document, 0, 0, operation.channel, operation.principal, now_ms, told))
+        self._shared.on_failure(HandlerFailure(error_id, document, 0, 0, operation.channel, operation.principal, now_ms, told))
         failure = Failure(ClusterError.reason, f"internal error {error_id}", False, "unknown", 0, {"error_id": error_id})
         return Reply(operation.id, failure=failure)
 
@@ -430,7 +445,7 @@ class Batcher:
             return live.code_hash == self.code_for(operation)
         if live.alive:
             return live.id not in self.upgrades.in_flight
-        return live.code_hash == (self._creating.get(live.id) or self.directory.code_for(*live.id))
+        return live.code_hash == (self._creating.get(live.id) or self._shared.metadata.code_for(*live.id))
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
         """The document, and what its session table says of this operation. None if the operation did not run before."""
@@ -450,14 +465,22 @@ class Batcher:
         return self._encode(commands, origins, now_ms), origins, commands
 
     def _encode(self, commands: list[LogCommand], origins: list[Origin], now_ms: int, causes: list[Cause] = NO_ITEMS) -> bytes:
-        limits, known = None, self.directory.settings.limits
+        limits, known = None, self._shared.metadata.settings.limits
         if known:
             limits = {space: known[space] for space in sorted({command.space for command in commands}) if space in known}
-        traces = self.directory.traces
+        traces = self._shared.traces
         traced = traces.encode(origins, commands) if traces.busy else None
         foreign = [cause for cause in newest(causes) if cause.start != self.cache.interval[0]] if causes else None
         return encode_entry(
-            Entry(self.directory.semantics, now_ms, self._entropy(SEED_BYTES), commands, limits or None, traced, foreign)
+            Entry(
+                self._shared.metadata.semantics,
+                now_ms,
+                self._shared.entropy(SEED_BYTES),
+                commands,
+                limits or None,
+                traced,
+                foreign,
+            )
         )
 
     def _command(self, operation: Operation) -> LogCommand:
@@ -467,9 +490,9 @@ class Batcher:
         if self.cache.held and name in self.cache.held:
             raise compared()
         kind = ASKED[operation.kind]
-        if self.directory.usage.leases and kind not in _FREE:
+        if self._shared.usage.leases and kind not in _FREE:
             try:
-                self.directory.usage.check(operation.space)
+                self._shared.usage.check(operation.space)
             except BalanceExhausted:
                 if self._remembered(operation) is None:
                     raise  # a repeated operation costs nothing, and its first answer is still owed
@@ -509,7 +532,17 @@ class Batcher:
     @property
     def _files(self) -> UploadedFiles:
         assert self._voters is not None, "a replica has voters"
-        return UploadedFiles(self.directory, self._voters)
+        return self._shared.uploaded_files(self._voters)
+
+    @property
+    def metadata(self) -> MetadataCache:
+        """See `Leader`."""
+        return self._shared.metadata
+
+    @property
+    def programs(self) -> ProgramCache:
+        """See `Leader`."""
+        return self._shared.programs
 
     def find(self, operation: Operation) -> LiveDocument | None:
         """See `Leader`."""
@@ -517,7 +550,7 @@ class Batcher:
 
     def check_payload(self, operation: Operation, channel: str, code_hash: bytes) -> bytes:
         """See `Leader`."""
-        payload, program = operation.payload or NO_PARAMETERS, self.directory.program(code_hash)
+        payload, program = operation.payload or NO_PARAMETERS, self._shared.programs.get(code_hash)
         if len(payload) < SMALL_BYTES:
             return program.check_sent(channel, payload)
         if operation.kind == _SEND:
@@ -528,7 +561,7 @@ class Batcher:
             raise refused
         self._count_decoded(payload)
         try:
-            return program.check_sent(channel, payload, self.directory.settings.limits.get(operation.space))
+            return program.check_sent(channel, payload, self._shared.metadata.settings.limits.get(operation.space))
         except RejectedError as error:
             if len(self._refused) < REFUSALS_KEPT:
                 self._refused = {**self._refused, asked: error}
@@ -549,10 +582,10 @@ class Batcher:
         if live.instance.admits(who, channel) or self._ran(operation):
             return
         if steps := live.instance.steps_read():
-            self.directory.usage.charge_read(operation.space, operation.key, operation.principal, steps)
+            self._shared.usage.charge_read(operation.space, operation.key, operation.principal, steps)
         for failure in live.instance.read_failures():
             place = (live.id, live.epoch, live.index, failure.what, operation.principal, self._now_ms)
-            self._on_failure(HandlerFailure(failure.error_id, *place, failure.error))
+            self._shared.on_failure(HandlerFailure(failure.error_id, *place, failure.error))
         if live.instance.admits(who):
             raise PermissionDenied(DENIED_BY["allow"], by="allow")
         raise PermissionDenied(DENIED_BY[""])
@@ -597,7 +630,7 @@ class Batcher:
 
     def creates_missing(self, space: str, key: str) -> bool:
         """Whether using this key creates the document if it never existed. Raises UnknownSpace or CodeMissing."""
-        return self.directory.program(self.directory.code_for(space, key)).creates_missing
+        return self._shared.programs.get(self._shared.metadata.code_for(space, key)).creates_missing
 
     def _creates(self, name: tuple[str, str], code_hash: bytes) -> None:
         if not self._creating:
@@ -606,9 +639,9 @@ class Batcher:
 
     def _checked(self, operation: Operation, command: LogCommand) -> _Checked | None:
         """The checks that need not be repeated for similar messages that follow directly."""
-        if command.kind != _SEND or self.directory.usage.closed(command.space):
+        if command.kind != _SEND or self._shared.usage.closed(command.space):
             return None  # a space without a balance only gets answers that it is owed, so each message is checked
-        return _Checked(operation, command.code_hash, self.directory.program(command.code_hash).check_sent)
+        return _Checked(operation, command.code_hash, self._shared.programs.get(command.code_hash).check_sent)
 
     def _check(self, operation: Operation) -> None:
         """Check what apply relies on. The gateway checked it already, but a forwarded operation comes from another node's
@@ -659,7 +692,7 @@ class Batcher:
         creating = self._creating.get(name)
         if creating is not None:
             return creating
-        code_hash = self.directory.code_for(*name)
+        code_hash = self._shared.metadata.code_for(*name)
         if never:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         return code_hash

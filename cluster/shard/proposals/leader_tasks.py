@@ -30,12 +30,11 @@ class LeaderTasks:
 
     __slots__ = ("_cache", "_held", "_term")
 
-    def __init__(self, cache: DocumentCache, term: Term) -> None:
+    def __init__(self, cache: DocumentCache, term: Term, alarms: Alarms) -> None:
         self._cache = cache
         self._term = term
-        self._held: tuple[LeaderTask, ...] = ()
+        self._held: tuple[LeaderTask, ...] = (alarms,)
         """A dictionary would take four times as much, in each of thousands of shards."""
-        self.begin(Alarms)
 
     def __iter__(self) -> Iterator[LeaderTask]:
         return iter(self._held)

@@ -17,9 +17,11 @@ from cluster.errors import FileGone, InvalidPayload, InvalidRequest, Overloaded,
 from cluster.session.operations import Operation
 from cluster.shard.messages.files import Hold
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.directory import Directory
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.files import Name, Upload
+from cluster.shard.model.files import Files, Name, Upload
+from cluster.shard.model.settings import KnownSettings
+from cluster.shard.model.uploads import Uploads
+from cluster.shard.model.usage import Usage
 from cluster.storage.files import part_count
 
 SOON_MS: Final = 10
@@ -45,10 +47,13 @@ class Voters(Protocol):
 class UploadedFiles:
     """Those of one shard. Made when it is needed, because most shards have none."""
 
-    __slots__ = ("_directory", "_voters")
+    __slots__ = ("_files", "_settings", "_uploads", "_usage", "_voters")
 
-    def __init__(self, directory: Directory, voters: Voters) -> None:
-        self._directory = directory
+    def __init__(self, files: Files, uploads: Uploads, usage: Usage, settings: KnownSettings, voters: Voters) -> None:
+        self._files = files
+        self._uploads = uploads
+        self._usage = usage
+        self._settings = settings
         self._voters = voters
 
     def take(self, live: LiveDocument, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:
@@ -58,7 +63,6 @@ class UploadedFiles:
         Raises what `Uploads` raises, InvalidRequest if the document takes no files, and Unavailable until a majority has the
         file.
         """
-        directory = self._directory
         assert live.instance is not None, "it is alive"
         if operation.offset < 0:
             blobs = live.instance.blobs
@@ -66,22 +70,22 @@ class UploadedFiles:
                 raise InvalidRequest(
                     "no message of this document takes a file, or its code is older than release 0.3: deploy it again"
                 )
-            directory.usage.check(operation.space)
-            settings = directory.settings.by_space.get(operation.space)
-            directory.uploads.begin(operation, blobs.files, settings, turn.batch, now_ms)
+            self._usage.check(operation.space)
+            settings = self._settings.by_space.get(operation.space)
+            self._uploads.begin(operation, blobs.files, settings, turn.batch, now_ms)
             return b'{"upload":"%b"}' % operation.upload.encode()
         if operation.payload:
-            directory.usage.charge_read(*live.id, operation.principal, len(operation.payload) // BYTES_PER_STEP)
-        hold = directory.uploads.take(operation, turn.batch, now_ms)
+            self._usage.charge_read(*live.id, operation.principal, len(operation.payload) // BYTES_PER_STEP)
+        hold = self._uploads.take(operation, turn.batch, now_ms)
         if hold is None:
             return b'{"upload":"%b"}' % operation.upload.encode()
         if operation.payload:
-            if directory.files.has(hold.hash):  # a new leader may get a part again, and have only promised the file
+            if self._files.has(hold.hash):  # a new leader may get a part again, and have only promised the file
                 turn.files_kept.append(hold.upload)
-            directory.files.want(((hold.space, hold.key), hold.upload))
+            self._files.want(((hold.space, hold.key), hold.upload))
             return b'{"upload":"%b"}' % operation.upload.encode()
         if self._voters.do_not_know(((hold.space, hold.key), hold.upload)):  # its bytes went with the last leader
-            directory.files.release(hold, turn.batch)
+            self._files.release(hold, turn.batch)
             raise UploadLost
         self._await_majority(hold)
         return msgspec.json.encode({"hash": hold.hash, "size": hold.size, "upload": hold.upload})
@@ -93,7 +97,7 @@ class UploadedFiles:
         until it is known that a majority has the file.
         """
         for hash, size, upload in named:
-            hold = self._directory.files.find(name, upload)
+            hold = self._files.find(name, upload)
             if hold is None:
                 if self._voters.do_not_know((name, upload)):
                     raise UploadLost
@@ -112,12 +116,12 @@ class UploadedFiles:
         from those of the other. Raises Unavailable until a majority has them, or FileGone if nobody has one.
         """
         for hash, size in files.items():
-            if hash in self._directory.files.gone:
+            if hash in self._files.gone:
                 raise FileGone
             upload = blake2b(f"{name[0]}/{name[1]} {hash}".encode(), digest_size=UPLOAD_DIGITS // 2).hexdigest()
-            hold = self._directory.files.find(name, upload)
+            hold = self._files.find(name, upload)
             if hold is None or time_ms >= hold.until_ms:
-                self._directory.files.promise(Hold(upload, *name, who, hash, size, time_ms + self._directory.files.hold_ms))
+                self._files.promise(Hold(upload, *name, who, hash, size, time_ms + self._files.hold_ms))
                 self._ask((name, upload))
             else:
                 self._await_majority(hold)
@@ -127,11 +131,11 @@ class UploadedFiles:
         try:
             return self._part(hash, number)
         except StorageDamaged as error:  # it is no part of the replica, whose records are as good as before
-            self._directory.files.note_damaged(hash)
+            self._files.note_damaged(hash)
             raise Unavailable("this node fetches the file again", retry_after_ms=SOON_MS) from error
 
     def _part(self, hash: str, number: int) -> bytes:
-        files = self._directory.files
+        files = self._files
         file = files.store.find(hash)
         if file is None:
             if hash in files.gone:
@@ -149,6 +153,6 @@ class UploadedFiles:
             self._ask(((hold.space, hold.key), hold.upload))
 
     def _ask(self, upload: Upload) -> None:
-        if not self._directory.files.want(upload):
+        if not self._files.want(upload):
             raise Overloaded("too many uploads wait for other nodes", retry_after_ms=100)
         raise Unavailable("the file is on its way to a majority of the nodes", retry_after_ms=SOON_MS)

@@ -8,7 +8,8 @@ most reads need none, because no other replica can lead yet (thesis 6.4.1).
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 import msgspec
@@ -42,12 +43,16 @@ from cluster.shard.model.causes import cause_of
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER
 from cluster.shard.model.epochs import epoch_after
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
+from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.persistence.cache import DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads import items
 from cluster.shard.reads.connections import Connections
-from cluster.shard.reads.fanout import LARGE_BYTES, Fanout, report_nothing
-from cluster.shard.reads.subscribers import ReadCallback, Subscribers
+from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
+from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
@@ -96,14 +101,32 @@ class Unanswered(Struct):
         return [*self.outdated, *self.shelved, *self.begun, *[(stream, operation) for stream, operation, _ in self.missing]]
 
 
+@dataclass(frozen=True, slots=True)
+class ReaderDependencies:
+    """The node-wide collaborators of `Reader`.
+
+    One instance serves all replicas of a node, so an idle shard pays for one reference.
+    connection_grace_ms: see `Connections`. clock, watched_totals: see `Totals`.
+    """
+
+    metadata: MetadataCache
+    programs: ProgramCache
+    work: RecentWork
+    uploaded_files: Callable[[Voters], UploadedFiles]
+    connection_grace_ms: int
+    clock: Callable[[], float]
+    watched_totals: set[Totals] = field(default_factory=set)
+
+
 class Reader:
     """Runs the reads of one shard. `RequestTracker` decides when each may run."""
 
     __slots__ = (
         "_cache",
         "_fanout",
-        "_on_read",
+        "_observer",
         "_records",
+        "_shared",
         "_voters",
         "connections",
         "term",
@@ -116,11 +139,13 @@ class Reader:
         cache: DocumentCache,
         records: RecordStore,
         fanout: Fanout,
-        on_read: ReadCallback = report_nothing,
+        shared: ReaderDependencies,
+        observer: ReadObserver = NO_OBSERVER,
         voters: Voters | None = None,
     ) -> None:
+        self._shared = shared
         self._voters = voters
-        self._on_read = on_read
+        self._observer = observer
         self._cache = cache
         self._records = records
         self._fanout = fanout
@@ -137,7 +162,7 @@ class Reader:
         """Answer one read, listing or watch, or a change of a watch, from the applied state. If it has to wait, it is among the
         `unanswered`.
         """
-        work = self._cache.directory.work
+        work = self._shared.work
         began_s = work.clock()
         self._run(stream, operation, turn, now_ms, unanswered)
         if operation.kind != Kind.ARGUMENTS:  # `Fanout` notes these
@@ -248,7 +273,7 @@ class Reader:
             return None
         who = Principal.parse(operation.principal)
         if not live.instance.admits(who):
-            self._on_read(live, who)
+            self._observer.report_read_failures(live, who)
             raise PermissionDenied("the document's gate says no")
         instance = live.instance
         if operation.channel != HTTP_CHANNEL and not self._prepares(live, who, stream, operation, unanswered):
@@ -269,13 +294,12 @@ class Reader:
             else:
                 shown = instance.view(who, instance.arguments(operation.arguments))
         finally:
-            self._on_read(live, who)
+            self._observer.report_read_failures(live, who)
         return Reply(operation.id, live.epoch, live.index, shown)
 
     def _page(self, operation: Operation) -> Reply:
         """A file that the newest code shows to everybody. The answer is the same for a key that no document has."""
-        directory = self._cache.directory
-        program = directory.program(directory.code_for(operation.space, operation.key))
+        program = self._shared.programs.get(self._shared.metadata.code_for(operation.space, operation.key))
         return Reply(operation.id, payload=_file_with_code(program.public_file(operation.payload), program.code_hash))
 
     def _with_part(self, shown: bytes, operation: Operation) -> bytes:
@@ -299,7 +323,7 @@ class Reader:
         assert live.instance is not None, "it is alive"
         who = Principal.parse(operation.principal)
         admitted = live.instance.admits(who)
-        self._on_read(live, who)
+        self._observer.report_read_failures(live, who)
         if not admitted:
             raise PermissionDenied("the document's gate says no")
         return Reply(operation.id, payload=Stateless(self._files.take(live, operation, turn, now_ms)))
@@ -307,7 +331,7 @@ class Reader:
     @property
     def _files(self) -> UploadedFiles:
         assert self._voters is not None, "a replica has voters"
-        return UploadedFiles(self._cache.directory, self._voters)
+        return self._shared.uploaded_files(self._voters)
 
     def _watch(
         self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered
@@ -350,7 +374,7 @@ class Reader:
             if self._awaits_upgrade(live, stream, operation, unanswered):
                 return None
         if self._fanout.subscribers is None:
-            self._fanout.subscribers = Subscribers(self._cache, self._on_read)
+            self._fanout.subscribers = Subscribers(self._cache, self._shared.metadata, self._observer)
         self._fanout.subscribers.open(stream, operation, turn)
         return Reply(operation.id)
 
@@ -368,7 +392,10 @@ class Reader:
         another part than the sender has.
         """
         if self._cache.totals is None:
-            self._cache.totals = Totals(self._cache, self._records)
+            shared = self._shared
+            self._cache.totals = Totals(
+                self._cache, self._records, shared.metadata, shared.programs, shared.clock, shared.watched_totals
+            )
         part = self._cache.totals.answer(operation)
         if part is None:
             unanswered.outdated.append((stream, operation))
@@ -380,7 +407,7 @@ class Reader:
     def get_connections(self) -> Connections:
         """The connections of the shard; created on first use. Only for the leader."""
         if self.connections is None:
-            self.connections = Connections(self._cache, self._fanout, self.waiting_watches)
+            self.connections = Connections(self._cache, self._fanout, self.waiting_watches, self._shared.connection_grace_ms)
         return self.connections
 
     def _list(self, operation: Operation) -> Reply:

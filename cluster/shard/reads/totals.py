@@ -21,7 +21,7 @@ memory, or else that of its record.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from itertools import islice
 from typing import Final
@@ -38,6 +38,8 @@ from cluster.shard.apply.upgrades import next_code
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.changes import Changes, Cursor, NextChanges, cursor_of
 from cluster.shard.reads.live_queries import LiveQueryRegistry
@@ -158,15 +160,27 @@ class _Count:
 class Totals:
     """Exists while the replica leads and somebody has asked for an aggregate.
 
+    clock: monotonic milliseconds. watched: the instances on this node that have live queries; they share one time budget.
     due: questions that waited and must be answered again. The replica takes them after each call.
     """
 
-    __slots__ = ("_awaited", "_cache", "_changes", "_counts", "_directory", "_records", "due")
+    __slots__ = ("_awaited", "_cache", "_changes", "_clock", "_counts", "_metadata", "_programs", "_records", "_watched", "due")
 
-    def __init__(self, cache: DocumentCache, records: RecordStore) -> None:
+    def __init__(
+        self,
+        cache: DocumentCache,
+        records: RecordStore,
+        metadata: MetadataCache,
+        programs: ProgramCache,
+        clock: Callable[[], float],
+        watched: set[Totals],
+    ) -> None:
         self._cache = cache
         self._records = records
-        self._directory = cache.directory
+        self._metadata = metadata
+        self._programs = programs
+        self._clock = clock
+        self._watched = watched
         self._counts: dict[str, _Count] = {}
         self._changes = 0
         """The log entry of the last change of a counted document."""
@@ -183,7 +197,7 @@ class Totals:
         Raises StaleRoute if the shard was split, Unavailable if the nodes do not know the same code, UnknownSpace, CodeMissing,
         StorageDamaged, or what `Total.page` raises.
         """
-        space = self._directory.space(operation.space)
+        space = self._metadata.space(operation.space)
         if operation.code_hash != space.code_hash:
             raise Unavailable("the nodes do not know the same code of this space yet", retry_after_ms=20)
         if operation.shard_end != self._cache.interval[1]:  # or documents would be missing, or counted twice
@@ -226,7 +240,7 @@ class Totals:
         reach = count.totals[name].reach(index, operation.page, operation.principal) if index else EVERYWHERE
         operation.last_change = SOON
         count.standing.add(stream, operation, reach)
-        self._directory.watched.add(self)
+        self._watched.add(self)
         return True
 
     @property
@@ -249,7 +263,7 @@ class Totals:
         for name in list(self._counts):
             self._drop(name)
         due, self.due = self.due, []
-        self._directory.watched.discard(self)
+        self._watched.discard(self)
         return due
 
     def _drop(self, name: str) -> _Count | None:
@@ -265,7 +279,7 @@ class Totals:
         """
         before = self._drop(space.name)
         followed = {follow, *(before.followed if before is not None else ())}
-        aggregates = self._directory.program(space.code_hash).aggregates
+        aggregates = self._programs.get(space.code_hash).aggregates
         count = _Count(
             space.deployments,
             {name: each.total() for name, each in aggregates.items()},
@@ -320,7 +334,7 @@ class Totals:
 
     def _look_at_changed(self, space: Space, count: _Count) -> None:
         """Look at some documents that have changed. If this leaves too little, all are counted again."""
-        clock = self._directory.shares.clock
+        clock = self._clock
         began_ms, lacked = clock(), count.lacking
         for key in list(islice(count.changed, CHANGED_AT_ONCE)):
             index, before = count.changed.pop(key)
@@ -337,7 +351,7 @@ class Totals:
         if count.lacking != lacked:  # all answers say so
             self.due += count.standing.take_all()
         now_ms = clock()
-        rest_ms = REST_FACTOR * (now_ms - began_ms) * len(self._directory.watched)
+        rest_ms = REST_FACTOR * (now_ms - began_ms) * len(self._watched)
         count.rests_until_ms = now_ms + max(LOOK_EVERY_MS, rest_ms)
         if any(total.spent for total in count.totals.values()):
             self._begin(space)
@@ -381,7 +395,7 @@ class Totals:
             return ()
         if code_hash not in count.declared:
             try:
-                count.declared[code_hash] = self._directory.program(code_hash).aggregates
+                count.declared[code_hash] = self._programs.get(code_hash).aggregates
             except CodeMissing:  # it is being fetched, so count again later
                 count.declared[code_hash], count.more = {}, True
         own, newest = count.declared[code_hash], count.declared[space.code_hash]
@@ -437,7 +451,7 @@ class Totals:
         when `count_on` may be called. Raises CodeMissing or StorageDamaged.
         """
         if not self.stands:
-            self._directory.watched.discard(self)
+            self._watched.discard(self)
         for space, count in self._current():
             count.unasked = 0 if len(count.standing) else count.unasked + 1
             for name, changes in list(count.followed.items()):
@@ -461,7 +475,7 @@ class Totals:
         """The spaces that are counted, without those that have other code since."""
         found = []
         for name, count in list(self._counts.items()):
-            space = self._directory.find_space(name)
+            space = self._metadata.find_space(name)
             if space is not None and space.deployments == count.deployments:
                 found.append((space, count))
             else:

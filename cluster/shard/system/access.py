@@ -42,7 +42,7 @@ from cluster.errors import (
     PermissionDenied,
 )
 from cluster.ids import Principal, check_space
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.nodes import NUMBER_MAX, Registration, SetStanding, Time
 from cluster.shard.system.parts import DeployParts, Part
 from cluster.shard.system.settings import Configure

@@ -10,7 +10,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from cluster.errors import InvalidRequest
-from cluster.shard.model.directory import NOTHING_HELD, HeldAlarms
+from cluster.shard.model.cluster_metadata import NOTHING_HELD, HeldAlarms
 
 PER_SECOND_MAX = 1_000_000
 

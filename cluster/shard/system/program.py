@@ -53,8 +53,9 @@ from cluster.errors import (
 from cluster.ids import SHARD_ID_MAX, DocumentId, LogIndex, Principal, ShardId, check_node, check_space
 from cluster.payloads import Redacted, Unredacted
 from cluster.raft.configuration import MEMBERS_MAX
+from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shard.model.deployments import Space
-from cluster.shard.model.directory import Bundles, ClusterMetadata, Isolated
+from cluster.shard.model.program_cache import Bundles
 from cluster.shard.system import access, balances, held_alarms, nodes, recoveries, settings, spaces
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback

@@ -15,7 +15,7 @@ from cluster.config import SHARDS_MAX
 from cluster.errors import InvalidPayload
 from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, check_node
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION
-from cluster.shard.model.directory import ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import MapState, Placement
 from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery

@@ -28,12 +28,13 @@ def read_old_view(running: str, compiled: str) -> None:
     known.own.add(code_hash(NEW))
     for name in compiled:
         known.heard(NodeId(name), code_hash(NEW))
-    directory, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
+    programs, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
     replica = SimpleNamespace(
-        cache=SimpleNamespace(directory=directory, owns=lambda *name: True, get=lambda *name: unborn),
+        programs=programs,
+        cache=SimpleNamespace(owns=lambda *name: True, get=lambda *name: unborn),
         raft=SimpleNamespace(configuration=Configuration(tuple(dict(PLACES)), places=PLACES)),
     )
-    cores = {name: SimpleNamespace(directory=directory, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
+    cores = {name: SimpleNamespace(programs=programs, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
     nodes: Any = {name: SimpleNamespace(name=name, up=name in running, lives=1, core=core) for name, core in cores.items()}
     world: Any = SimpleNamespace(
         scenario=SimpleNamespace(authored=None),

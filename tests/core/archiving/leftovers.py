@@ -16,7 +16,7 @@ from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.config import CoreConfig
 from cluster.documents.deploy import bundle
 from cluster.session.operations import Kind
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.storage.engine import Family
 from tests.core.archiving.store import SMALL, Store
 from tests.core.waiting import AnyLoader

@@ -201,7 +201,7 @@ def test_a_file_that_is_named_again_relies_on_no_piece_that_retention_may_delete
 @pytest.mark.slow
 @pytest.mark.parametrize("finder", ["audit", "base"])
 def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, store, client = with_cold()
     store.run(500)
     delete(store, PACKS)
@@ -219,7 +219,7 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
 @pytest.mark.slow
 @pytest.mark.parametrize("finder", ["scrub", "client", "move"])
 def test_a_damaged_pack_is_reported_until_it_is_replaced(monkeypatch: pytest.MonkeyPatch, finder: str) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     if finder != "scrub":
         monkeypatch.setattr(Scrubber, "begin_round", lambda *_: None)
     world, store, client = with_cold()
@@ -238,7 +238,7 @@ def test_a_damaged_pack_is_reported_until_it_is_replaced(monkeypatch: pytest.Mon
 
 @pytest.mark.slow
 def test_later_bases_do_not_read_a_pack_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, store, client = with_cold()
     store.run(500)
     before, read = len(store.bases(shard_of(world))), []
@@ -250,7 +250,7 @@ def test_later_bases_do_not_read_a_pack_again(monkeypatch: pytest.MonkeyPatch) -
 
 @pytest.mark.slow
 def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
     world, store, _ = started(COLD)
     while not store.names(PACKS):

@@ -51,7 +51,7 @@ def test_each_file_is_shipped_once_by_the_leader() -> None:
     hash, _ = hung(client)
     store.run(1_000)
     assert [(file.hash, file.number) for name in names(store) if (file := parse_file_name(name))] == [(hash, 0)]
-    assert all(node.directory.files.store.find(hash).archived for node in world.nodes.values())
+    assert all(node.core.files.store.find(hash).archived for node in world.nodes.values())
     assert not any(node.core.archiver.files.behind for node in world.nodes.values())
     world.leader("wall", "album").crash()
     store.run(30_000)
@@ -94,7 +94,7 @@ def test_a_restored_cluster_serves_documents_first_and_what_is_read_comes_before
     node = again.nodes[NodeId("n1")]
     shared.away = store.away = True
     shared.run(1_000)
-    assert node.directory.files.away.keys() == films.keys()
+    assert node.core.files.away.keys() == films.keys()
     assert failure_of(client.call(Kind.READ, "wall", f"{wanted}/1", b"", **ALBUM)).retryable
     shared.away = store.away = False
     while not has(node, wanted):
@@ -129,7 +129,7 @@ def test_a_file_that_no_node_has_comes_from_the_archive() -> None:
     hash, data = hung(client)
     store.run(1_000)
     for node in world.nodes.values():
-        node.directory.files.found_damaged(hash, node.core._turn.batch)
+        node.core.files.found_damaged(hash, node.core._turn.batch)
     store.run(10_000)
     assert all(has(node, hash) for node in world.nodes.values())
     assert read(client, "wall", hash, len(data)) == data
@@ -143,11 +143,11 @@ def test_a_node_says_that_it_has_a_file_from_the_archive_only_when_that_is_durab
     leader = world.leader("wall", "album")
     node, shard = world.others(leader)[0], world.shard_of("wall", "album")
     for each in world.nodes.values():
-        each.directory.files.found_damaged(hash, each.core._turn.batch)
+        each.core.files.found_damaged(hash, each.core._turn.batch)
     node.core._turn.sync_needed = True
     store.run(1_000)
     assert has(node, hash)
-    (hold,) = node.directory.files.holds.values()
+    (hold,) = node.core.files.holds.values()
     node.receive(leader.name, Lane.RAFT, FilesQuery(shard) if asked == "for all files" else HoldRequest(shard, hold))
     world.run(10)
     node.crash(lose_unsynced=True)
@@ -163,9 +163,9 @@ def test_a_node_that_comes_back_with_a_file_is_asked_while_the_archive_is_away()
     first, second, third = world.nodes.values()
     third.crash()
     for node in (first, second):
-        node.directory.files.found_damaged(hash, node.core._turn.batch)
+        node.core.files.found_damaged(hash, node.core._turn.batch)
     store.run(5_000)
-    assert hash in first.directory.files.away
+    assert hash in first.core.files.away
     third.boot()
     store.run(15_000)
     assert has(first, hash)
@@ -178,7 +178,7 @@ def test_a_file_that_is_uploaded_while_others_are_asked_for_it_is_not_missed() -
     hash, data = hung(client)
     store.run(1_000)
     node = world.leader("wall", "album")
-    files, receipts, batch = node.directory.files, node.core._files.receipts, node.core._turn.batch
+    files, receipts, batch = node.core.files, node.core._files.receipts, node.core._turn.batch
     files.found_damaged(hash, batch)
     receipts.tick(world.now_ms)
     lacks = PartReply(hash, 0, 0, b"")
@@ -197,7 +197,7 @@ def test_a_restored_cluster_finds_a_file_that_is_copied_to_the_archive_later(mon
     hidden = {name: store.objects.pop(name) for name in names(store, hash)}
     shared, node = Shared(again, store), again.nodes["n1"]
     shared.run(15_000)
-    assert hash in node.directory.files.gone
+    assert hash in node.core.files.gone
     store.objects |= hidden
     shared.run(15_000)
     assert has(node, hash)
@@ -271,7 +271,7 @@ def test_a_file_that_is_found_damaged_before_it_is_shipped_is_shipped_when_it_is
     world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
     leader = world.leader("wall", "album")
     world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
-    leader.directory.files.found_damaged(hash, leader.core._turn.batch)
+    leader.core.files.found_damaged(hash, leader.core._turn.batch)
     store.run(2_000)
     assert len(names(store, hash)) == 2
 

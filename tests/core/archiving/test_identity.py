@@ -179,7 +179,7 @@ def test_large_files_are_shipped_again_if_the_archive_lacks_them(kept: bool) -> 
 
 @pytest.mark.slow
 def test_an_archive_is_incomplete_until_the_operator_brings_the_packs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, store, _ = with_cold()
     packs = {name: store.objects[name] for name in store.names(PACKS)}
     emptied(store)

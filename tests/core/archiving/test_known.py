@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from cluster.archive.names import DAY_MS, day_of
 from cluster.core.archiving.known import KnownHistory
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import MapState, Shard, Split
 from cluster.shardmap.recoveries import Recovery

@@ -147,9 +147,19 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     replica = SimpleNamespace(id=SHARD, archive=hold, serves=True, settled=5, raft=raft, isolations=isolations)
     uploads, arrived = Uploads(), []
     calls = (lambda parts, *_: arrived.extend(parts), lambda *_: None)
-    directory = SimpleNamespace(cluster_id=b"", semantics=1)
+    metadata = SimpleNamespace(semantics=1)
     shipper = logs.LogShipper(
-        NodeId("n1"), 1, directory, {SHARD: replica}, uploads, *calls, 0, 1000, lambda _, wall_ms: wall_ms, lambda codes: True
+        NodeId("n1"),
+        1,
+        metadata,
+        b"",
+        {SHARD: replica},
+        uploads,
+        *calls,
+        0,
+        1000,
+        lambda _, wall_ms: wall_ms,
+        lambda codes: True,
     )
     shipper.look_at(replica, 0)
     for step in range(10):
@@ -226,7 +236,7 @@ def test_an_idle_shard_whose_whole_log_was_cut_gets_a_base_when_the_store_is_bac
     store.run(5_000)
     assert leader.core.archiver.lag_ms(world.now_ms) == 0
     assert replica.archive.archived.base == replica.applied
-    assert read_catalog(Archive(store, leader.directory.cluster_id.hex())).pasts()[0][shard].last == replica.applied
+    assert read_catalog(Archive(store, leader.core.cluster_id.hex())).pasts()[0][shard].last == replica.applied
 
 
 def rot_newest(node: SimulatedNode, shard: ShardId) -> None:

@@ -41,7 +41,7 @@ COLD = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=COLD_MS, col
 @pytest.fixture(autouse=True)
 def upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     """No older release is left in the cluster."""
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
 
 
 def is_shelved(world: World, key: str) -> bool:

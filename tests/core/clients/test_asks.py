@@ -6,7 +6,7 @@ import pytest
 
 from cluster.errors import CodeMissing
 from cluster.ids import ShardId
-from cluster.shard.model.directory import Directory
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
 from tests.core.tally import session_id
@@ -251,7 +251,7 @@ def test_the_first_worker_gets_an_ask_although_an_operator_has_records_saved_in_
 
 
 def test_a_worker_that_waits_is_told_of_an_ask_when_the_code_of_its_document_has_come(monkeypatch: pytest.MonkeyPatch) -> None:
-    def missing(directory: Directory, code_hash: bytes) -> None:
+    def missing(programs: ProgramCache, code_hash: bytes) -> None:
         raise CodeMissing("it is being fetched")
 
     world, client = with_clock(nodes=1, shards=1, cache_bytes_max=1)
@@ -259,7 +259,7 @@ def test_a_worker_that_waits_is_told_of_an_ask_when_the_code_of_its_document_has
     world.run(7_000)
     worker = Worker(world, client)
     with monkeypatch.context() as patch:
-        patch.setattr(Directory, "program", missing)
+        patch.setattr(ProgramCache, "get", missing)
         waits = worker.order(wait=True)
         world.run(1_500)
     assert waits not in client.replies

@@ -110,10 +110,10 @@ class Shops:
 
     def settle(self) -> None:
         """Until all nodes know what is decided."""
-        version = self.world.leader_of(ShardId(0)).directory.metadata.version
-        self.world.run_until(lambda: all(node.directory.metadata.version >= version for node in self.running))
+        version = self.world.leader_of(ShardId(0)).core.metadata.current.version
+        self.world.run_until(lambda: all(node.core.metadata.current.version >= version for node in self.running))
         for node in self.running:
-            node.directory.usage.lease_steps = LEASE
+            node.core.usage.lease_steps = LEASE
 
     def fund(self, steps: int, **more: object) -> None:
         self.world.tell_system("fund", {"space": SPACE, "steps": steps, **more})
@@ -143,7 +143,7 @@ class Shops:
     @property
     def used(self) -> int:
         """What all nodes have counted."""
-        return sum(node.directory.usage.spaces[SPACE].steps for node in self.running if SPACE in node.directory.usage.spaces)
+        return sum(node.core.usage.spaces[SPACE].steps for node in self.running if SPACE in node.core.usage.spaces)
 
 
 def test_a_space_writes_until_its_balance_is_used_up_and_again_when_more_is_paid() -> None:
@@ -189,15 +189,15 @@ def test_a_handler_that_fails_is_paid_for_once(channel: str, reason: str, least:
     shops = Shops(shards=1)
     shops.fund(10 * STEPS)
     sold, before = shops.sold(), shops.used
-    owed = {node.name: node.directory.usage.leases[SPACE].used for node in shops.running}
+    owed = {node.name: node.core.usage.leases[SPACE].used for node in shops.running}
     for count in (1, 2, 3):
         assert failure_of(shops.send(channel, principal="eve@acme")).reason == reason
         cost = (shops.used - before) / count
         assert MESSAGE_STEPS + least <= cost <= MESSAGE_STEPS + most
     assert shops.sold() == sold, "it has changed nothing"
-    (leader,) = [node for node in shops.running if SPACE in node.directory.usage.spaces]
-    assert leader.directory.usage.spaces[SPACE].principals.by_name["eve@acme"] == 3 * cost
-    assert leader.directory.usage.leases[SPACE].used - owed[leader.name] == 3 * cost
+    (leader,) = [node for node in shops.running if SPACE in node.core.usage.spaces]
+    assert leader.core.usage.spaces[SPACE].principals.by_name["eve@acme"] == 3 * cost
+    assert leader.core.usage.leases[SPACE].used - owed[leader.name] == 3 * cost
 
 
 def test_handlers_without_an_end_use_up_the_balance() -> None:
@@ -224,7 +224,7 @@ def test_what_is_refused_before_it_is_logged_costs_nothing() -> None:
 def test_a_view_is_paid_for_by_its_space_while_that_has_a_balance() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(10_000)
-    usage = shops.running[0].directory.usage
+    usage = shops.running[0].core.usage
     before, owed = shops.used, usage.leases[SPACE].used
 
     def read(seconds: int) -> None:
@@ -337,7 +337,7 @@ def test_without_its_account_a_space_goes_on_for_one_lease() -> None:
     leader = shops.world.leader_of(place(SPACE, key))
     client = shops.world.client(leader.name)
     assert client.insist(Kind.SEND, key, "sell", {}, space=SPACE).failure is None
-    lease = leader.directory.usage.leases[SPACE]
+    lease = leader.core.usage.leases[SPACE]
     shops.world.run(100)
     lease.asked = True  # an answer that never comes
     failures = [client.call(Kind.SEND, key, "sell", {}, space=SPACE).failure for _ in range(3 * LEASE // shops.cost)]
@@ -369,9 +369,9 @@ def test_an_account_that_does_not_answer_is_asked_again_alone() -> None:
         return account.index
 
     before = asked()
-    refused = node.directory.usage.leases["refused"] = Lease()
+    refused = node.core.usage.leases["refused"] = Lease()
     refused.paid = 1 << 63  # an account cannot keep that
-    node.directory.usage.wanting["refused"] = None
+    node.core.usage.wanting["refused"] = None
     shops.world.run(5_000)
     assert asked() <= before + 1
 
@@ -390,8 +390,8 @@ def test_a_quota_that_is_set_while_the_account_is_asked_counts_at_once() -> None
     shops.fund(5 * shops.cost)
     shops.sell_out()
     (node,) = shops.running
-    usage = node.directory.usage
-    (balance,) = node.directory.metadata.balances
+    usage = node.core.usage
+    (balance,) = node.core.metadata.current.balances
     shops.world.sync_ms = lambda: 20.0
     usage.wanting[SPACE] = None
     shops.world.run_until(lambda: usage.leases[SPACE].asked)

@@ -253,7 +253,7 @@ def page_of(after: str, shards: list[Shard], part: NextChanges) -> str:
 
 
 def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
-    world, client = started()
+    _, client = started()
     follower = Follower(client)
     follower.page()
     for after in ("kw", "?", "é", follower.after[:-6], follower.after + "AAAA"):
@@ -261,8 +261,8 @@ def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
         assert (failure.reason, failure.message) == ("INVALID_REQUEST", "`after` is no token of a feed")
     unknown = failure_of(asked(client, follower.after, "Losers"))
     assert "no aggregate 'Losers', but Scores" in unknown.message
-    world.nodes[NodeId("n1")].directory.cluster_id = b"another"
-    other = failure_of(asked(client, follower.after))
+    _, other_client = started(cluster_id=b"another")
+    other = failure_of(asked(other_client, follower.after))
     assert "another cluster" in other.message
 
 

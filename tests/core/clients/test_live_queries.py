@@ -388,7 +388,7 @@ def test_watching_takes_a_twentieth_of_the_time_of_a_leader_however_much_is_writ
 
     def slowly(self: totals.Totals, *arguments: Any) -> bytes | None:
         world.now_ms += 10
-        spent_ms[self._directory] += 10
+        spent_ms[self._metadata] += 10
         return look_at(self, *arguments)
 
     monkeypatch.setattr(totals.Totals, "_look_at", slowly)

@@ -202,7 +202,7 @@ def test_large_amounts_are_sent_in_parts() -> None:
 
 def test_while_older_nodes_may_come_back_each_addition_is_a_message(monkeypatch: pytest.MonkeyPatch) -> None:
     songs = Songs()
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", False)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", False)
     (client, *_) = songs.clients
     assert not any(reply.failure for reply in songs.answers(client, [songs.add(client) for _ in range(5)]))
     view = songs.view()

@@ -117,7 +117,7 @@ def test_all_code_is_compiled_however_much_is_analysed_at_once() -> None:
     world.run_until(lambda: hashes <= cluster.loaders[node]._wanted.keys())
     cluster.analyse(node)
     world.run(20)
-    assert hashes <= node.directory.compilations.own
+    assert hashes <= node.core.programs.compilations.own
 
 
 def test_code_is_analysed_again_when_too_much_came_after_it() -> None:

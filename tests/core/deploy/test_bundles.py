@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -28,8 +29,9 @@ CODE = {bundle_hash(body): body for body in (b"one", b"two", b"three")}
 
 def test_bundles_that_take_longer_than_a_peer_is_waited_for_are_taken_all_the_same() -> None:
     engine = MemoryEngine()
-    directory: Any = SimpleNamespace(codes=frozenset(CODE), missing=set(), named=set(), metadata=SimpleNamespace(version=1))
-    fetch = BundleFetch(BundleStore(engine), directory)
+    metadata: Any = SimpleNamespace(codes=frozenset(CODE), current=SimpleNamespace(version=1))
+    programs: Any = SimpleNamespace(missing=set(), named=set())
+    fetch = BundleFetch(BundleStore(engine), metadata, programs)
     on_their_way: list[bytes] = []
     for beat in range(1, 20):
         turn = ReadyBuilder()
@@ -44,8 +46,8 @@ def test_bundles_that_take_longer_than_a_peer_is_waited_for_are_taken_all_the_sa
 @pytest.mark.parametrize("size", [1, PORTION_BYTES, 2 * PORTION_BYTES + 1])
 def test_a_node_has_the_bundle_that_a_recovery_sends_in_parts(size: int) -> None:
     engine, bundle = MemoryEngine(), (b"abc" * size)[:size]
-    directory: Any = SimpleNamespace(missing={bundle_hash(bundle)})
-    fetch = BundleFetch(BundleStore(engine), directory)
+    programs: Any = SimpleNamespace(missing={bundle_hash(bundle)})
+    fetch = BundleFetch(BundleStore(engine), Mock(), programs)
     for fields in code_fields(bundle):
         assert fetch.get(bundle_hash(bundle)) is None
         assert len(fields["part"]) <= PORTION_BYTES
@@ -53,13 +55,13 @@ def test_a_node_has_the_bundle_that_a_recovery_sends_in_parts(size: int) -> None
         fetch.install(fields["part"], fields.get("earlier_parts", ()), turn.batch)
         engine.write(turn.batch)
     assert fetch.get(bundle_hash(bundle)) == bundle
-    assert not directory.missing
+    assert not programs.missing
 
 
 def test_the_last_part_of_a_bundle_is_refused_without_the_earlier_ones() -> None:
-    directory: Any = SimpleNamespace(missing=set())
+    programs: Any = SimpleNamespace(missing=set())
     with pytest.raises(InvalidRequest, match="not on this node"):
-        BundleFetch(BundleStore(MemoryEngine()), directory).install(b"two", [bundle_hash(b"one")], ReadyBuilder().batch)
+        BundleFetch(BundleStore(MemoryEngine()), Mock(), programs).install(b"two", [bundle_hash(b"one")], ReadyBuilder().batch)
 
 
 def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
@@ -95,7 +97,7 @@ def test_damaged_code_comes_again_from_a_peer_and_harms_no_replica() -> None:
     node.crash(lose_unsynced=False)
     node.boot()
     world.run(2_000)
-    assert code_hash not in node.directory._programs, "nothing has needed it since the start"
+    assert code_hash not in node.core.programs._programs, "nothing has needed it since the start"
     node.engine.corrupt(Family.BUNDLES, code_hash, b"rotten")
     world.client(world.leader("a").name).result(Kind.SEND, "a", "add", {"amount": 1})
     world.run(5_000)

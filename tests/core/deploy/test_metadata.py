@@ -10,8 +10,8 @@ from cluster.core.snapshot import receiver
 from cluster.errors import InvalidRequest
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.shard.health import HealthEvent
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Space
-from cluster.shard.model.directory import ClusterMetadata
 from tests.core.world import tallies
 
 
@@ -23,7 +23,7 @@ def test_a_node_whose_system_replica_is_damaged_asks_its_peers_at_once(monkeypat
     replica = follower.core.replicas[SYSTEM_SHARD]
     replica.health = replica.health.after(HealthEvent.STATE_UNREADABLE, "rot")
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
-    world.run_until(lambda: follower.directory.metadata.access.invitations, within_ms=OWN_LOG_MS / 2)
+    world.run_until(lambda: follower.core.metadata.current.access.invitations, within_ms=OWN_LOG_MS / 2)
     assert replica.health.damaged
 
 
@@ -31,13 +31,13 @@ def test_an_idle_node_keeps_its_decisions_through_a_power_cut() -> None:
     """Until the system shard had a leader again, it did not know new spaces, and let in whose tokens were revoked."""
     world, _ = tallies()
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
-    world.run_until(lambda: all(node.directory.metadata.access.invitations for node in world.nodes.values()))
+    world.run_until(lambda: all(node.core.metadata.current.access.invitations for node in world.nodes.values()))
     world.run(100)
     for node in world.nodes.values():
-        metadata = node.directory.metadata
+        metadata = node.core.metadata.current
         node.crash(lose_unsynced=True)
         node.boot()
-        assert node.directory.metadata == metadata
+        assert node.core.metadata.current == metadata
 
 
 def test_decisions_with_text_that_is_not_utf_8_are_refused() -> None:
@@ -71,4 +71,4 @@ def test_a_peer_that_is_heard_and_cannot_be_asked_keeps_no_decisions_from_a_node
     node.core.metadata_sync.heard = in_order  # type: ignore[method-assign, assignment]
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
     assert SYSTEM_SHARD not in node.core.replicas
-    world.run_until(lambda: node.directory.metadata.access.invitations, within_ms=3_000)
+    world.run_until(lambda: node.core.metadata.current.access.invitations, within_ms=3_000)

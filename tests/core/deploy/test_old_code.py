@@ -82,9 +82,9 @@ def test_a_node_is_removed_only_when_the_others_have_the_code() -> None:
     world, client = _leaving()
     new = world.join("n5", client)
     world.run(1_000)
-    assert not all(map(new.core.bundle, new.directory.codes))
+    assert not all(map(new.core.bundle, new.core.metadata.codes))
     world.run_until(lambda: _empty_nodes(client.node.core) == ["n4"])
-    assert all(map(new.core.bundle, new.directory.codes))
+    assert all(map(new.core.bundle, new.core.metadata.codes))
 
 
 def test_code_that_no_node_has_holds_up_no_removal() -> None:

@@ -367,7 +367,7 @@ def test_code_does_not_count_where_another_engine_runs_it() -> None:
     world, client = started("a")
     leader = world.leader("a")
     for node in world.others(leader):
-        node.directory._loader = _OtherEngine()
+        node.core.programs._loader = _OtherEngine()
     deploy(world, client, NATIVE)
     world.run(3000)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
@@ -390,8 +390,8 @@ def test_code_that_nobody_deployed_is_neither_compiled_for_a_peer_nor_remembered
     node = world.nodes[next(iter(world.nodes))]
     node.core._compilations.on_compiled(world.names[1], CompiledItem(b"x" * 32), world.now_ms)
     node.core._compilations.on_request(world.names[1], CompileRequest(b"x" * 32), world.now_ms)
-    assert not node.directory.compilations.has(world.names[1], b"x" * 32)
-    assert not node.directory.missing
+    assert not node.core.programs.compilations.has(world.names[1], b"x" * 32)
+    assert not node.core.programs.missing
     assert CompiledItem(b"x" * 32) not in node.core._turn.raft_now.get(world.names[1], [])
 
 

@@ -95,4 +95,4 @@ def read(client: Client, key: str, hash: str, size: int) -> bytes:
 
 def has(node: SimulatedNode, hash: str) -> bool:
     """Whether a node has all bytes of a file."""
-    return node.directory.files.store.find(hash) is not None
+    return node.core.files.store.find(hash) is not None

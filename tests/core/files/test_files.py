@@ -69,7 +69,7 @@ def test_a_file_is_on_all_nodes_and_not_in_the_document() -> None:
 def test_no_command_names_a_file_that_a_minority_has() -> None:
     world, client = opened()
     leader = world.leader("wall", "album")
-    files = leader.directory.files
+    files = leader.core.files
     sent = uploaded(client, "wall", film(1))
     for node in world.nodes.values():
         files.forget_node(node.name)
@@ -95,8 +95,8 @@ def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> N
     old.crash()
     world.run_until(lambda: world.settled_without(old))
     new = world.leader_of(shard)
-    for hold in list(new.directory.files.holds.values()):
-        new.directory.files.release(hold, new.core._turn.batch)
+    for hold in list(new.core.files.holds.values()):
+        new.core.files.release(hold, new.core._turn.batch)
     assert hang(world.client(new.name), "wall", "a", sent).failure is None
 
 
@@ -182,7 +182,7 @@ def test_damaged_bytes_come_again_from_another_node(damaged: bytes) -> None:
     node.engine.corrupt(Family.BUNDLES, key, b"rotten")
     assert read(client, "wall", sent["hash"], sent["size"]) == film(1)
     assert world.leader("wall", "album") is node
-    store = node.directory.files.store
+    store = node.core.files.store
     assert store.part(store.find(sent["hash"]), 0) == film(1)[:PART_BYTES]
 
 
@@ -211,7 +211,7 @@ def test_the_parts_of_a_file_go_although_its_note_is_damaged(crashes: bool, monk
     hang(client, "wall", "a", kept)
     node = world.others(world.leader("wall", "album"))[0]
     world.run_until(lambda: has(node, sent["hash"]) and has(node, kept["hash"]))
-    receipt = node.directory.files.store.find(kept["hash"]).receipt
+    receipt = node.core.files.store.find(kept["hash"]).receipt
     node.engine.corrupt(Family.BUNDLES, keys.file_whole(sent["hash"]), b"rotten")
     with monkeypatch.context() as patch:
         if crashes:
@@ -233,7 +233,7 @@ def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> Non
     hash, leader = sent["hash"], world.leader("wall", "album")
     world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
     node, other = world.others(leader)
-    node.directory.files.found_damaged(hash, node.core._turn.batch)
+    node.core.files.found_damaged(hash, node.core._turn.batch)
     receipts = node.core._files.receipts._open
     world.run_until(lambda: hash in receipts and receipts[hash].number == 1)
     node.receive(receipts[hash].source, Lane.BULK, PartReply(hash, 1, sent["size"], film(1)[PART_BYTES:]))
@@ -254,7 +254,7 @@ def test_a_file_that_nobody_has_is_gone_also_where_a_leader_once_waited_for_it()
     sent = uploaded(client, "wall", film(1))
     hang(client, "wall", "a", sent)
     for node in world.others(slow):
-        stored = node.directory.files.store.find(sent["hash"])
+        stored = node.core.files.store.find(sent["hash"])
         node.engine.corrupt(Family.BUNDLES, keys.file_part(stored.receipt, 0), b"rotten")
     slow.core._inbox.rows = rows
     world.run(40_000)
@@ -433,7 +433,7 @@ def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.
     for _ in range(40):  # so that no later entry has the album loaded
         client.insist(Kind.SEND, other, "take_down", {"name": "nothing"}, **ALBUM)
     away.boot()
-    reconciler, files = away.core._files.reconciler, away.directory.files
+    reconciler, files = away.core._files.reconciler, away.core.files
     files.unread = {shard: None}
     reconciler._read_names()
     assert shard in files.unread, "the slice of time ends here"
@@ -459,7 +459,7 @@ def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
 def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
     world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
-    files, reconciler = node.directory.files, node.core._files.reconciler
+    files, reconciler = node.core.files, node.core._files.reconciler
     world.run_until(lambda: has(node, sent["hash"]))
     files.held.clear()
     looks = reconciler._look_at([sent["hash"]])
@@ -521,7 +521,7 @@ def test_a_file_is_fetched_from_a_node_that_answers(hanging: int) -> None:
     world.cut_off(late.name, world.others(late)[hanging].name)
     world.run(3_000)
     assert not has(late, sent["hash"])
-    late.directory.files.need(sent["hash"], sent["size"])
+    late.core.files.need(sent["hash"], sent["size"])
     late.turn()
     world.run_until(lambda: has(late, sent["hash"]), within_ms=1_000)
 
@@ -536,7 +536,7 @@ def test_a_file_that_only_a_lost_node_may_have_does_not_keep_its_replica_there()
     lost, other = world.others(leader, joining)
     lost.crash()
     for node in (leader, other):
-        node.directory.files.note_damaged(sent["hash"])
+        node.core.files.note_damaged(sent["hash"])
     world.run_until(lambda: leader.core.changes.move_step(shard, lost.name, joining.name, world.now_ms).action is Action.DONE)
     lost.boot()
     world.run_until(lambda: has(joining, sent["hash"]))
@@ -559,14 +559,14 @@ def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch:
     world, sent, leader, leaving, joining = before_a_move(monkeypatch)
     shard = world.shard_of("wall", "album")
     leaving.core._files.receipts._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
-    leaving.directory.files.note_damaged(sent["hash"])
+    leaving.core.files.note_damaged(sent["hash"])
     world.run_until(
         lambda: leader.core.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
     )
     world.run(10_000)
     assert shard not in leaving.core.replicas
     assert not has(leaving, sent["hash"])
-    assert not leaving.directory.files.lacking
+    assert not leaving.core.files.lacking
 
 
 def with_saved_name(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Client, str]:
@@ -584,7 +584,7 @@ def with_saved_name(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Client, str
 def leave_often(world: World, node: SimulatedNode, times: int) -> None:
     """Let a node think every half second that one more replica has left it."""
     for _ in range(times):
-        node.directory.files.replica_left = node.directory.files.has_news = True
+        node.core.files.replica_left = node.core.files.has_news = True
         node.turn()
         world.run(500)
 
@@ -614,7 +614,7 @@ def test_a_file_that_was_left_behind_has_its_time_again_when_it_was_named_since(
     world, node, sent = left_behind(monkeypatch)
     for _ in range(12):
         leave_often(world, node, 1)
-        node.directory.files.need(sent["hash"], sent["size"])  # by a replica that leaves next
+        node.core.files.need(sent["hash"], sent["size"])  # by a replica that leaves next
         assert has(node, sent["hash"])
 
 
@@ -628,7 +628,7 @@ def test_a_file_stays_behind_whose_promise_ends_when_its_replica_leaves(monkeypa
     shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
     (joining,) = world.others(*world.holders(shard))
     leaving = world.others(leader, joining)[0]
-    files = leaving.directory.files
+    files = leaving.core.files
     world.run_until(lambda: bool(files.holds))
     if ends == "before":
         world.run_until(lambda: not files.holds)
@@ -702,7 +702,7 @@ def with_lost_bytes() -> tuple[World, list[SimulatedNode], str, bytes]:
     upload, _ = begin(client, "wall", len(data))
     for at in range(0, len(data), PART_BYTES):
         client.submit(Kind.UPLOAD, "wall", upload, data[at : at + PART_BYTES], credit=len(data), index=at, **ALBUM)
-    world.run_until(lambda: all(node.directory.files.holds for node in others))
+    world.run_until(lambda: all(node.core.files.holds for node in others))
     leader.crash()
     return world, others, upload, data
 
@@ -717,7 +717,7 @@ def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) 
     client = world.client(others[0].name)
     ended = client.insist(Kind.UPLOAD, "wall", upload, b"", credit=len(data), index=len(data), **ALBUM)
     assert failure_of(ended).reason == UploadLost.reason
-    assert not world.leader("wall", "album").directory.files.unnamed, "the lost bytes count against nobody"
+    assert not world.leader("wall", "album").core.files.unnamed, "the lost bytes count against nobody"
     assert hang(client, "wall", "a", uploaded(client, "wall", data)).failure is None
 
 
@@ -728,7 +728,7 @@ def test_a_repeated_part_does_not_make_a_new_leader_count_as_having_the_file() -
     client.insist(Kind.UPLOAD, "wall", upload, data[PART_BYTES:], credit=len(data), index=PART_BYTES, **ALBUM)
     world.run(100)
     leader = world.leader("wall", "album")
-    assert not leader.directory.files.holds_it(leader.name, upload)
+    assert not leader.core.files.holds_it(leader.name, upload)
 
 
 @pytest.mark.parametrize("told", [False, True])
@@ -746,13 +746,13 @@ def test_a_promise_for_a_copy_is_renewed_by_all_voters() -> None:
     """They answered for the new one, and kept the file only until the old one was over."""
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
-    hold = leader.directory.files.holds[sent["upload"]]
+    hold = leader.core.files.holds[sent["upload"]]
     renewed = replace(hold, until_ms=hold.until_ms + HOLD_MS)
-    leader.directory.files.promise(renewed)
-    leader.directory.files.want((("album", "wall"), hold.upload))
+    leader.core.files.promise(renewed)
+    leader.core.files.want((("album", "wall"), hold.upload))
     leader.turn()
     world.run(1_000)
-    assert [node.directory.files.holds[hold.upload] for node in world.nodes.values()] == [renewed] * 3
+    assert [node.core.files.holds[hold.upload] for node in world.nodes.values()] == [renewed] * 3
 
 
 def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -769,9 +769,9 @@ def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypat
     leader.core.changes.transfer(shard, away.name, world.now_ms)
     world.run(1_000)
     assert world.leader_of(shard) is away
-    assert not away.directory.files.holds
+    assert not away.core.files.holds
     world.run_until(lambda: not any(has(node, sent["hash"]) for node in world.nodes.values()), within_ms=10_000)
-    assert not any(node.directory.files.unnamed for node in world.nodes.values())
+    assert not any(node.core.files.unnamed for node in world.nodes.values())
 
 
 def test_a_safe_upload_is_not_lost_because_the_next_leader_had_looked_for_it_too_early() -> None:
@@ -782,7 +782,7 @@ def test_a_safe_upload_is_not_lost_because_the_next_leader_had_looked_for_it_too
     leader.core.changes.transfer(world.shard_of("wall", "album"), late.name, world.now_ms)
     world.run_until(lambda: late.core.replicas[world.shard_of("wall", "album")].request_tracker.led_term is not None)
     leader.crash()
-    late.directory.files.found_damaged(sent["hash"], late.core._turn.batch)
+    late.core.files.found_damaged(sent["hash"], late.core._turn.batch)
     late.core._files.receipts._paused[sent["hash"]] = world.now_ms + 5_000
-    late.directory.files.lacked_by[sent["hash"]] = {late.name, other.name}  # the other one has got it since
+    late.core.files.lacked_by[sent["hash"]] = {late.name, other.name}  # the other one has got it since
     assert hang(world.client(late.name), "wall", "a", sent).failure is None

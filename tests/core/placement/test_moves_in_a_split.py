@@ -50,5 +50,5 @@ def test_the_move_goes_on_when_the_split_is_reported() -> None:
     world, leader, slow, _ = split_at_the_leader_alone()
     assert not moves(world, leader, slow)
     del slow.core._splits._copy
-    world.run_until(lambda: not leader.directory.metadata.shard_map.splits)  # type: ignore[union-attr]
+    world.run_until(lambda: not leader.core.metadata.current.shard_map.splits)  # type: ignore[union-attr]
     assert moves(world, leader, slow)

@@ -131,7 +131,7 @@ def test_the_log_isolates_a_command_that_halts_all_replicas(nodes, asked):
     assert order(node, index, unsafe=True)["pending"]
     assert assert_isolated(world).epoch == 1, "the agreement was not needed"
     assert order(node, index) == {"document": {"space": "tally", "key": "a"}, "epoch": 0}
-    assert not node.directory.metadata.isolated
+    assert not node.core.metadata.current.isolated
 
     for each in world.others():
         each.halts = False
@@ -202,7 +202,7 @@ def test_bad_orders_change_nothing():
     await_kind(node, "quorum")
     with pytest.raises(Unavailable, match="no majority"):
         order(node, index, unsafe=True)
-    assert (node.directory.semantics, replica_of(node).isolations.promises) == (1, ())
+    assert (node.core.metadata.semantics, replica_of(node).isolations.promises) == (1, ())
 
 
 def test_with_nodes_of_an_older_release_the_system_document_decides(monkeypatch):
@@ -224,7 +224,7 @@ def test_with_nodes_of_an_older_release_the_system_document_decides(monkeypatch)
     listed[old.name] = rows
     asyncio.run(faults.poison_command(context, request))
     assert_isolated(world)
-    assert (asked.directory.semantics, len(asked.directory.metadata.isolated)) == (1, 1)
+    assert (asked.core.metadata.semantics, len(asked.core.metadata.current.isolated)) == (1, 1)
 
 
 # -- a replica may have ------------------------------------------------------------------------------------------------

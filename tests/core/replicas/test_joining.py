@@ -13,7 +13,7 @@ from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.move import Action
 from cluster.session.operations import Kind
 from cluster.shard.messages.ready import MetadataReply
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState
 from cluster.shardmap.nodes import Standing
 from cluster.storage.engine import Batch, Family
@@ -35,7 +35,7 @@ def decide(client: Client, channel: str, **fields: object) -> None:
 
 
 def knows_as_much(world: World, node: SimulatedNode) -> bool:
-    return all(other.directory.metadata == node.directory.metadata for other in world.nodes.values() if other.up)
+    return all(other.core.metadata.current == node.core.metadata.current for other in world.nodes.values() if other.up)
 
 
 def move_shard(world: World, shard: ShardId, leaving: str | None, joining: str | None) -> None:
@@ -55,7 +55,7 @@ def test_a_node_that_joined_gets_all_code_before_anybody_needs_it() -> None:
     """All nodes that have it may be replaced before somebody uses an old document again."""
     _, client, n4 = grown()
     world = n4.world
-    (code_hash,) = client.node.directory.codes
+    (code_hash,) = client.node.core.metadata.codes
     world.run(1_000)
     assert n4.core.bundle(code_hash) == client.node.core.bundle(code_hash)
     batch = Batch()
@@ -78,8 +78,8 @@ def test_a_node_that_joined_holds_nothing_and_serves_everything_in_one_hop() -> 
 def test_what_is_decided_after_the_join_reaches_a_node_without_a_replica_of_the_system_shard() -> None:
     world, client, n4 = grown()
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
-    world.run_until(lambda: n4.directory.find_space("later") is not None)
-    code = n4.directory.space("later").code_hash
+    world.run_until(lambda: n4.core.metadata.find_space("later") is not None)
+    code = n4.core.metadata.space("later").code_hash
     world.run_until(lambda: n4.core.bundle(code) is not None)
     assert SYSTEM_SHARD not in n4.core.replicas
     assert world.client("n4").insist(Kind.CREATE, "x", space="later").failure is None
@@ -106,7 +106,7 @@ def test_a_node_that_was_away_learns_what_was_decided_meanwhile() -> None:
     world.run_until(lambda: knows_as_much(world, n4))
     n4.crash(lose_unsynced=False)
     n4.boot()
-    assert n4.directory.find_space("later") is not None, "it is on its disk"
+    assert n4.core.metadata.find_space("later") is not None, "it is on its disk"
 
 
 def test_moves_to_a_node_that_joined_go_on_under_load() -> None:
@@ -132,12 +132,12 @@ def test_the_system_shard_moves_like_any_other() -> None:
     move_shard(world, SYSTEM_SHARD, "n1", "n4")
     assert [node.name for node in world.holders(SYSTEM_SHARD)] == ["n2", "n3", "n4"]
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
-    world.run_until(lambda: all(node.directory.find_space("later") for node in world.nodes.values()))
+    world.run_until(lambda: all(node.core.metadata.find_space("later") for node in world.nodes.values()))
     world.run_until(lambda: n4.core.router.map.shard(SYSTEM_SHARD).replica_on(NodeId("n1")) is None)
     world.run_until(lambda: knows_as_much(world, n4))
     world.nodes[NodeId("n2")].crash()
     decide(client, "deploy", space="last", bundle=base64.b64encode(b"tally 8").decode())
-    world.run_until(lambda: all(node.directory.find_space("last") for node in world.nodes.values() if node.up))
+    world.run_until(lambda: all(node.core.metadata.find_space("last") for node in world.nodes.values() if node.up))
 
 
 def test_every_node_follows_the_registry() -> None:
@@ -148,7 +148,7 @@ def test_every_node_follows_the_registry() -> None:
     decide(client, "node", do="standing", node="n4", standing=Standing.DECOMMISSIONING)
     decide(client, "node", do="standing", node="n4", standing=Standing.REMOVED)
     world.run_until(lambda: sorted(first.core.peers) == ["n1", "n3"])
-    world.run_until(lambda: n4.directory.metadata.nodes[-1].standing is Standing.REMOVED)
+    world.run_until(lambda: n4.core.metadata.current.nodes[-1].standing is Standing.REMOVED)
     with pytest.raises(InvalidRequest):
         leader_of(world).core.changes.move_step(SHARD, followers(world)[0], N4, world.now_ms)  # type: ignore[arg-type]
 
@@ -166,21 +166,21 @@ def test_every_node_follows_the_registry() -> None:
 def test_invalid_decisions_of_a_peer_are_refused(encoded: bytes) -> None:
     """Trap 25: otherwise one bad value would end every node that it reaches."""
     world, _, n4 = grown()
-    before = n4.directory.metadata
+    before = n4.core.metadata.current
     with pytest.raises(InvalidRequest):
         read_metadata(encoded)
     world.nodes[NodeId("n1")].core._turn.send_bulk(N4, MetadataReply(encoded))
     garbage = n4.core.garbage_frames
     world.run_until(lambda: n4.core.garbage_frames > garbage)
-    assert n4.directory.metadata == before
+    assert n4.core.metadata.current == before
 
 
 def test_an_older_version_never_replaces_a_newer_one() -> None:
     world, client, n4 = grown()
-    old = n4.directory.encode()
+    old = n4.core.metadata.encode()
     decide(client, "node", do="standing", node="n4", standing=Standing.DRAINING)
     world.run_until(lambda: knows_as_much(world, n4))
-    now = n4.directory.metadata
+    now = n4.core.metadata.current
     world.nodes[NodeId("n1")].core._turn.send_bulk(N4, MetadataReply(old))
     world.run(1_000)
-    assert n4.directory.metadata == now
+    assert n4.core.metadata.current == now

@@ -18,7 +18,7 @@ from tests.core.replicas.test_quorum_recovery import lose
 @pytest.fixture
 def outvoted(monkeypatch):
     """The world, its archive, the survivor, the lost nodes, and their state. The survivor was cut off before its repair."""
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, odd, _ = with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
     store = Store(world)
     until_complete(store)
@@ -57,7 +57,7 @@ def test_without_such_a_base_the_plan_names_the_document(outvoted):
 @pytest.fixture
 def uninformed(monkeypatch):
     """The world, and a node that has refused a heal. It gets no report and no repair until it restarts."""
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, odd, _ = with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
     inbox = odd.core._inbox
     inbox.rows = {**inbox.rows, VerdictItem: inbox.rows[VerdictItem]._replace(handle=lambda *_: None)}

@@ -177,7 +177,7 @@ def test_a_majority_that_went_on_elsewhere_changes_nothing_when_it_meets_the_sur
     for each in plan.shards:
         go_on(world, each)
     world.tell_system_at("n1", "recover", plan.record("alice@acme", "they do not answer"))
-    shard_map, decided = first.core.router.map, first.directory.metadata
+    shard_map, decided = first.core.router.map, first.core.metadata.current
     replicas = {shard: replica.replica for shard, replica in first.core.replicas.items()}
     world.cut.clear()
     for name in away:
@@ -185,7 +185,7 @@ def test_a_majority_that_went_on_elsewhere_changes_nothing_when_it_meets_the_sur
         world.nodes[name].core.on_connected(NodeId("n1"), world.now_ms)
     world.run(3_000)
     assert all(world.nodes[name].core.fenced for name in away)
-    assert (first.core.router.map, first.directory.metadata) == (shard_map, decided)
+    assert (first.core.router.map, first.core.metadata.current) == (shard_map, decided)
     assert {shard: replica.replica for shard, replica in first.core.replicas.items() if replica.serves} == replicas
     assert world.client("n1").insist(Kind.READ, "a").payload == b'{"numbers":[0,1,2]}'
 
@@ -198,10 +198,10 @@ def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None
     first = world.nodes[NodeId("n1")]
     assert [shard for shard, each in sorted(first.core.replicas.items()) if each.serves] == [0, 1, 2]
     assert planned(world, "n2", "n3").done
-    assert all(find(first.directory.metadata.nodes, name).standing is Standing.REMOVED for name in ("n2", "n3"))  # type: ignore[union-attr]
-    kept = first.directory.metadata.recoveries
+    assert all(find(first.core.metadata.current.nodes, name).standing is Standing.REMOVED for name in ("n2", "n3"))  # type: ignore[union-attr]
+    kept = first.core.metadata.current.recoveries
     assert {row.shard for each in kept for row in each.shards} == {0, 1, 2}
-    assert first.directory.metadata.version > EPOCHS_SKIPPED
+    assert first.core.metadata.current.version > EPOCHS_SKIPPED
 
 
 @pytest.mark.parametrize("reopened", [False, True])
@@ -247,7 +247,7 @@ def test_a_shard_that_is_recovered_right_after_a_split_can_be_split_again(monkey
         nothing_is_cleared.setattr(SplitLeftovers, "step", lambda *_: False)
         world.tell_system("split", {"shard": SHARD, "at": (start + end) // 2})
         world.run_until(lambda: node.core.replicas[SHARD].stored.leaving is not None)
-        world.run_until(lambda: not node.directory.metadata.shard_map.splits)  # type: ignore[union-attr]
+        world.run_until(lambda: not node.core.metadata.current.shard_map.splits)  # type: ignore[union-attr]
         lose(world, "n2", "n3")
         recover(world, "n2", "n3")
     world.run_until(lambda: node.core.replicas[SHARD].stored.leaving is None)
@@ -310,7 +310,7 @@ def test_a_split_that_the_survivor_of_the_system_shard_has_missed_comes_into_the
     world.run_until(lambda: child in node.core.replicas)
     lose(world, *lost)
     recover(world, *lost)
-    world.run_until(lambda: child in [each.shard for each in node.directory.metadata.shard_map.shards], 5_000)
+    world.run_until(lambda: child in [each.shard for each in node.core.metadata.current.shard_map.shards], 5_000)
 
 
 async def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split() -> None:

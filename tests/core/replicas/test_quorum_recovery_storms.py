@@ -131,7 +131,7 @@ def test_what_a_survivor_had_is_there_and_nothing_else(seed: int) -> None:
         assert view == expected[key] + [writer.base + number for number in range(1, 21)], "once and in order"
         settle(world, [watcher], lambda at=(found.epoch, found.index), watcher=watcher: watcher.at == at)
         assert watcher.numbers == view
-    recovered = {row.shard for each in world.nodes[there].directory.metadata.recoveries for row in each.shards}
+    recovered = {row.shard for each in world.nodes[there].core.metadata.current.recoveries for row in each.shards}
     router = world.nodes[there].core.router
     epochs = {key: recovered_epoch(world, key) if router.shard_of("tally", key) in recovered else 1 for key in KEYS}
     assert {watcher.key: watcher.at[0] for watcher in watchers} == epochs

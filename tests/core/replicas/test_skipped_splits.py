@@ -93,7 +93,7 @@ def bereft_behind_a_split(*, planned_there: bool = True) -> tuple[World, Simulat
     late.boot()
     ignore(late, InviteItem, lambda item: leader.up)
     if planned_there:
-        world.run_until(lambda: late.directory.metadata.shard_map.splits)
+        world.run_until(lambda: late.core.metadata.current.shard_map.splits)
     else:
         ignore(late, MetadataReply, lambda item: leader.up)
         for kind in (SnapshotOpening, RaftItem):
@@ -101,7 +101,7 @@ def bereft_behind_a_split(*, planned_there: bool = True) -> tuple[World, Simulat
     world.run_until(lambda: late.core.replicas[PARENT].cache.interval[1] == AT)
     leader.crash()
     world.run(2_000)
-    assert bool(late.directory.metadata.shard_map.splits) == planned_there
+    assert bool(late.core.metadata.current.shard_map.splits) == planned_there
     return world, late, [leader.name, acking.name]
 
 
@@ -130,7 +130,7 @@ def test_the_log_is_cut_again_when_a_new_shard_is_given_up(planned_there: bool) 
     for _ in range(30):
         world.client(survivor.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
     assert replica.raft.snapshot.index > recovered
-    assert not survivor.directory.metadata.shard_map.splits
+    assert not survivor.core.metadata.current.shard_map.splits
     again = planned(world, *lost)
     assert (again.done, again.dead) == (True, ())
     client = world.client(survivor.name)

@@ -65,7 +65,7 @@ class Splitter(Actor):
 
 def planned(world: World) -> bool:
     """Whether a node knows a split that is not done."""
-    maps = [node.directory.metadata.shard_map for node in world.nodes.values()]
+    maps = [node.core.metadata.current.shard_map for node in world.nodes.values()]
     return any(each is None or each.splits for each in maps) or len({each.version for each in maps if each is not None}) > 1
 
 

@@ -49,7 +49,7 @@ def divided(world: World) -> bool:
     for node in world.nodes.values():
         if not node.up:
             continue
-        shard_map = node.directory.metadata.shard_map
+        shard_map = node.core.metadata.current.shard_map
         if shard_map is None or shard_map.splits or CHILD not in [shard.shard for shard in shard_map.shards]:
             return False
         if CHILD not in node.core.replicas or PARENT not in node.core.replicas:
@@ -211,8 +211,8 @@ def handing_over(nodes: int) -> World:
     client.submit_all(*[client.operation(Kind.CREATE, key) for key in MANY])
     world.run_until(lambda: len(client.replies) >= len(MANY))
     world.tell_system("split", {"shard": PARENT, "at": 1})
-    directories = [node.directory for node in world.nodes.values()]
-    world.run_until(lambda: all((known := each.metadata.shard_map) and len(known.shards) == 3 for each in directories))
+    caches = [node.core.metadata for node in world.nodes.values()]
+    world.run_until(lambda: all((known := each.current.shard_map) and len(known.shards) == 3 for each in caches))
     return world
 
 
@@ -475,7 +475,7 @@ def test_a_split_that_waits_for_a_majority_is_seldom_looked_at() -> None:
     world, _ = started()
     alone = world.others(world.leader_of(PARENT))[0]
     world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: alone.directory.metadata.shard_map.splits)
+    world.run_until(lambda: alone.core.metadata.current.shard_map.splits)
     for node in world.others(alone):
         node.crash()
     world.run(1_000)
@@ -552,7 +552,7 @@ def test_a_node_that_knows_no_decisions_keeps_the_log_behind_a_split() -> None:
     for _ in range(60):
         client.result(Kind.SEND, STAYS, "add", {"amount": 1})
     world.run(500)
-    assert late.directory.metadata.shard_map is None
+    assert late.core.metadata.current.shard_map is None
     leader.crash()
     acking.boot()
     world.run_until(lambda: divided(world))

@@ -50,7 +50,7 @@ def replicas(world: World) -> list[ShardReplica]:
 def split(client: Client, shard: ShardId, at: int) -> None:
     """A leader that lacks history splits when it has asked for it in vain."""
     assert client.decide("split", shard=shard, at=at).failure is None
-    client.world.run_until(lambda: at in [each.start for each in client.node.directory.metadata.shard_map.shards], 120_000)
+    client.world.run_until(lambda: at in [each.start for each in client.node.core.metadata.current.shard_map.shards], 120_000)
 
 
 def check_histories(world: World) -> None:

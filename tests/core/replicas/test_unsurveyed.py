@@ -75,7 +75,7 @@ def test_a_node_that_answers_only_during_the_recovery_bars_the_lost_nodes_too() 
 def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
     recovered = without_majority()
     recover(recovered, *LOST)
-    metadata = recovered.nodes["n1"].core.directory.metadata
+    metadata = recovered.nodes["n1"].core.metadata.current
     world, _ = tallies("a", nodes=3, shards=1, registry=True)
     core = world.nodes["n1"].core
     replica = core.replicas[SHARD]
@@ -89,7 +89,7 @@ def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
 def test_the_record_of_a_recovery_vouches_only_for_its_own_shards() -> None:
     world = without_majority()
     recover(world, *LOST)
-    metadata = world.nodes["n1"].core.directory.metadata
+    metadata = world.nodes["n1"].core.metadata.current
     old = Term(TERMS_SKIPPED + 1), Term(1), ReplicaId(1)
     assert not follows_unknown_recovery(SHARD, *old, metadata)
     assert follows_unknown_recovery(ShardId(2), *old, metadata)

@@ -62,7 +62,7 @@ class Node:
             SimpleNamespace(
                 core=SimpleNamespace(
                     node="n1",
-                    directory=self,
+                    metadata=self,
                     bundle=lambda code: b"code",
                     now_ms=0.0,
                     connected=set(),
@@ -76,7 +76,7 @@ class Node:
         )
 
     @property
-    def metadata(self) -> Any:
+    def current(self) -> Any:
         return msgspec.structs.replace(self.cluster.instance.metadata, spaces=self.spaces)
 
     decide = SystemDocumentClient.decide
@@ -209,13 +209,13 @@ async def test_delegates_wait_until_every_node_knows_them_and_keep_older_ones_ou
     node.context.versions = lambda: {"n2": 2}
     with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
         await access.grant_role(node.context, given)
-    assert (required_version(node.metadata), node.metadata.semantics) == (2, 2)
+    assert (required_version(node.current), node.current.semantics) == (2, 2)
     node.context.versions = lambda: {"n2": 3}
     assert await access.grant_role(node.context, given) == {"changed": True}
     listed = await access.list_access(node.context, {})
     assert listed["grants"] == [{"principal": "shop@staff", "role": "ROLE_DELEGATE", "authority": "acme"}]
     assert await access.revoke_role(node.context, given) == {"changed": True}
-    assert (required_version(node.metadata), node.metadata.semantics) == (3, 3)
+    assert (required_version(node.current), node.current.semantics) == (3, 3)
 
 
 async def test_a_removed_authority_keeps_its_name_and_takes_its_roles_along() -> None:
@@ -238,7 +238,7 @@ async def test_a_removed_authority_keeps_its_name_and_takes_its_roles_along() ->
         await access.decide(node.context, {"do": "add_anonymous", "name": "acme", "spaces": ["chat"]})
     await node.add("acme")
     await access.remove_authority(node.context, removal)
-    assert [each.name for each in node.metadata.removed_authorities] == ["acme"]
+    assert [each.name for each in node.current.removed_authorities] == ["acme"]
     with pytest.raises(InvalidPayload, match="the cluster's own"):
         await access.remove_authority(node.context, {"name": "node", "reason": ""})
 
@@ -346,10 +346,10 @@ async def test_invitations_that_have_ended_make_room_after_a_clock_was_far_ahead
     context.versions = lambda: {"n0": 2}
     with pytest.raises(InvalidRequest, match="upgrade all nodes first"):
         await access.create_invitation(context, {"duration_ms": DAY_MS})
-    assert node.metadata.protocol == 0
+    assert node.current.protocol == 0
     context.versions = dict
     await access.create_invitation(context, {"duration_ms": DAY_MS})
-    assert (len(node.metadata.access.invitations), required_version(node.metadata)) == (1, 3)
+    assert (len(node.current.access.invitations), required_version(node.current)) == (1, 3)
 
 
 async def test_a_token_that_was_made_between_two_revocations_of_one_second_is_revoked(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -40,7 +40,7 @@ async def test_a_rollback_that_may_drop_nothing_names_the_fields_and_changes_not
     node = SimulatedNode(0, 1_900_000_000_000, None)
     node.deploy("note", bundle.from_source(FIRST).encode())
     node.deploy("note", bundle.from_source(FIRST.replace("version=1", "version=2") + "    stars: int = 0\n").encode())
-    before = node.core.directory.space("note")
+    before = node.core.metadata.space("note")
 
     async def run_long(work: Any) -> Any:
         return work()
@@ -49,7 +49,7 @@ async def test_a_rollback_that_may_drop_nothing_names_the_fields_and_changes_not
     context: Any = SimpleNamespace(core=node.core, code=code)  # without a system document: nothing may be sent to it
     answer = await spaces.roll_back_space(context, {"space": "note", "keep_fields": True})
     assert (answer["held_back"], answer["fields_dropped"]) == (True, ["stars"])
-    assert node.core.directory.space("note") == before
+    assert node.core.metadata.space("note") == before
 
 
 async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> None:
@@ -57,8 +57,8 @@ async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> N
     for space in ("note", "note2"):
         node.deploy(space, bundle.from_source(FIRST, name="note").encode())
     context: Any = SimpleNamespace(core=node.core)
-    space = node.core.directory.space("note")
-    newest = node.core.directory.program(space.code_hash)
+    space = node.core.metadata.space("note")
+    newest = node.core.programs.get(space.code_hash)
 
     async def refused(name: str) -> str:
         after = BundleLoader().load(bundle.from_source(FIRST + "    stars: int = 0\n", name=name).encode())

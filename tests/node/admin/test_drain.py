@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.drain import _empty_nodes, change_standing
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from tests.core.world import tallies
 
@@ -15,7 +15,7 @@ from tests.core.world import tallies
 async def test_a_drain_does_not_cancel_a_decommission() -> None:
     leaving = RegisteredNode(NodeId("n2"), Standing.DECOMMISSIONING, b"", "10.0.0.2", 7401, 7402, 7400)
     core = SimpleNamespace(
-        directory=SimpleNamespace(metadata=ClusterMetadata(nodes=(leaving,))),
+        metadata=SimpleNamespace(current=ClusterMetadata(nodes=(leaving,))),
         router=SimpleNamespace(map=SimpleNamespace(shards=())),
     )
     nothing_sent = SimpleNamespace(registered_node=lambda name: leaving)

@@ -65,8 +65,8 @@ async def test_observers_are_told_which_field_differs_and_not_what_is_in_it(who:
     what = ("chat", "lobby", 1, 2, 3, 0, "join", ("state",), "members/ann@acme")
     report = Divergence(SHARD, *what, (), (n1,), n1, False, Remedy.HEALED, 1)
     reports = SimpleNamespace(listed=lambda replica_of: [report])
-    directory = SimpleNamespace(metadata=SimpleNamespace(access=access))
-    core = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), directory=directory)
+    metadata = SimpleNamespace(current=SimpleNamespace(access=access))
+    core = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), metadata=metadata)
     rows: list[Any] = (await list_divergences(cast(AdminContext, SimpleNamespace(core=core)), {}, who))["divergences"]
     assert [row["field"] for row in rows] == [field]
 

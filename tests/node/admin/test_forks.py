@@ -42,7 +42,7 @@ async def test_a_node_that_has_not_heard_of_a_deployment_asks_before_it_refuses(
     world.run(3_000)
     code = bundle.from_source(SOURCE + "\n# another one\n").encode()
     world.tell_system("deploy", {"space": "second", "bundle": msgspec.to_builtins(code)})
-    assert late.directory.find_space("second") is None
+    assert late.core.metadata.find_space("second") is None
     made = await fork(world.client(late.name), "second", bundle.code_hash(code), record.state)
     assert made == {"position": {"epoch": 1, "index": 2}}
 

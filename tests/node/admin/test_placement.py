@@ -18,8 +18,8 @@ class Node:
     def __init__(self, program: SystemProgram, instance: SystemInstance) -> None:
         self.program = program
         self.instance = instance
-        self.metadata = instance.metadata
-        core = SimpleNamespace(directory=self, router=SimpleNamespace(map=MAP))
+        self.current = instance.metadata
+        core = SimpleNamespace(metadata=self, router=SimpleNamespace(map=MAP))
         self.context = cast(AdminContext, SimpleNamespace(core=core, system_document=self, freezing=asyncio.Lock()))
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
@@ -29,7 +29,7 @@ class Node:
         return {"version": self.instance.metadata.version, "changed": self.instance.metadata is not before}
 
     async def wait_for_version(self, version: int) -> None:
-        self.metadata = self.instance.metadata
+        self.current = self.instance.metadata
 
     async def freeze(self, shard: int, *, frozen: bool = True) -> None:
         await freeze_placement(self.context, {"shard_id": shard, "frozen": frozen})

@@ -26,8 +26,7 @@ SECURE = Access(nodes=(NodeAccess(NodeId("n1"), key=b"k"),), grants=GRANTS)
 
 def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1) -> dict[str, Any]:
     now_s = 0.0
-    work, times = RecentWork(), CallTimes()
-    work.clock = lambda: now_s
+    work, times = RecentWork(lambda: now_s), CallTimes()
     for principal, took_s in (("ann@acme", 1.0), ("eve@acme", 3.0)):
         began_s, now_s = now_s, now_s + took_s
         work.read(began_s, ("burn", "hot"), principal)
@@ -40,7 +39,8 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
     core = SimpleNamespace(
-        directory=SimpleNamespace(work=work, metadata=SimpleNamespace(access=access), find_space=lambda name: space),
+        work=work,
+        metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         router=SimpleNamespace(shard_of=lambda space, key: 2),
         replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
         streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70})),

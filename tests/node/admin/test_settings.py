@@ -26,8 +26,8 @@ from cluster.shard.system.program import CONFIGURE_CHANNEL
 async def test_what_cannot_be_set_is_refused_before_it_is_decided(
     space: str, settings: dict[str, str], semantics: int, told: str
 ) -> None:
-    directory = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)
-    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(directory=directory)))  # nothing can be sent
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)
+    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))  # nothing can be sent
     with pytest.raises(InvalidRequest, match=told):
         await configure_space(context, {"space": space, "settings": settings, "reason": ""})
 
@@ -46,12 +46,11 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
     def never(*_: object) -> bool:
         raise AssertionError("nobody has to compile anything")
 
-    directory = SimpleNamespace(
-        space=lambda name: SimpleNamespace(name=name, code_hash=b"code"),
-        semantics=SEMANTICS,
-        compilations=SimpleNamespace(has=never),
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name, code_hash=b"code"), semantics=SEMANTICS)
+    programs = SimpleNamespace(compilations=SimpleNamespace(has=never))
+    core = SimpleNamespace(
+        node="n1", connected=["n2"], metadata=metadata, programs=programs, metadata_sync=SimpleNamespace(versions={"n2": 7})
     )
-    core = SimpleNamespace(node="n1", connected=["n2"], directory=directory, metadata_sync=SimpleNamespace(versions={"n2": 7}))
     system = SimpleNamespace(decide=decide, wait_for_version=wait_for_version)
     context = cast(AdminContext, SimpleNamespace(core=core, system_document=system))
     answer = await configure_space(context, {"space": "chat", "settings": {"steps_max": "5000"}, "reason": ""})
@@ -63,7 +62,7 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
 )
 async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(settings: dict[str, str]) -> None:
     """Deep nesting and thousands of digits have errors of their own."""
-    directory = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
-    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(directory=directory)))
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
+    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))
     with pytest.raises(InvalidSetting):
         await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})

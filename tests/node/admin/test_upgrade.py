@@ -22,7 +22,7 @@ async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():
     context = SimpleNamespace(versions=lambda: versions, system_document=SimpleNamespace(decide=decide))
     with pytest.raises(InvalidRequest, match="older release runs on n2"):
         await finish_upgrade(context, {})
-    assert client.node.directory.semantics == 1
+    assert client.node.core.metadata.semantics == 1
     versions["n2"] = 4
     assert [await finish_upgrade(context, {}) for _ in range(2)] == [{"changed": True}, {"changed": False}]
-    assert client.node.directory.semantics == 4
+    assert client.node.core.metadata.semantics == 4

@@ -16,7 +16,7 @@ from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap, introduce_to, introduction_of
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.transport.introduction import introduce
 from tests.node.membership.test_bootstrap import a_cluster, boot, configured, known
@@ -89,7 +89,7 @@ async def test_a_lone_node_on_all_addresses_serves_and_tells_newcomers_what_it_l
     async with a_cluster(tmp_path, host="0.0.0.0", insecure="on") as (n1, address):
         with pytest.raises(ConfigurationInvalid, match="set `advertise` on n1"):
             await asyncio.wait_for(bootstrap(configured(tmp_path / "d", join=(address,))), 20)
-        assert [each.node for each in n1.core.directory.metadata.nodes] == ["n1"]
+        assert [each.node for each in n1.core.metadata.current.nodes] == ["n1"]
 
 
 def test_clients_are_sent_to_the_address_that_a_node_announces_for_them() -> None:
@@ -118,12 +118,12 @@ async def test_an_address_for_clients_is_registered_when_no_node_is_of_release_0
         await boot(n3)
         identity = load_directory_identity(tmp_path / "n3")
         assert identity is not None
-        assert n1.core.directory.metadata.access == NO_ACCESS
-        assert n1.core.directory.metadata.client_address("n3") == "127.0.0.1:4"
+        assert n1.core.metadata.current.access == NO_ACCESS
+        assert n1.core.metadata.current.client_address("n3") == "127.0.0.1:4"
 
         n1._join_server._versions = lambda: {NodeId("n2"): 2, NodeId("n3"): 2}
         await introduce_to(host, int(port), n3, n1._cluster_id, identity.store)
-        assert n1.core.directory.metadata.client_address("n3") == "moot.example:443"
+        assert n1.core.metadata.current.client_address("n3") == "moot.example:443"
         old = introduction_of(configured(tmp_path / "n2"), n1._cluster_id, bytes(16), 0)
         answer, _ = await introduce(host, int(port), msgspec.structs.replace(old, version_min=1, version_max=1))
         assert answer.failure is not None

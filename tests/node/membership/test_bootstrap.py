@@ -69,7 +69,7 @@ async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, 
     node = Node(configured(folder / "n1", "n1", ports, **{"init": "on", **settings}))
     await node.start()
     try:
-        await comes(lambda: bool(node.core.directory.metadata.nodes) and bool(known(node, "n1").directory))
+        await comes(lambda: bool(node.core.metadata.current.nodes) and bool(known(node, "n1").directory))
         with patch.object(bootstrap_module, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
             yield node, f"127.0.0.1:{ports[1]}"
     finally:
@@ -77,7 +77,7 @@ async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, 
 
 
 def known(node: Node, name: str) -> RegisteredNode:
-    return registry.get(node.core.directory.metadata.nodes, name)
+    return registry.get(node.core.metadata.current.nodes, name)
 
 
 async def comes(holds: Callable[[], bool]) -> None:
@@ -176,7 +176,7 @@ async def test_a_node_that_joins_is_registered_and_begins_with_what_was_decided_
         found = await asyncio.wait_for(bootstrap(config), 20)
         held = [one for one in node_metadata.held(found.engine, NodeId("n2"), n1.core.router.map).values() if one.replica]
         store = node_metadata.own_store(found.engine, lambda size: b"?" * size)
-        assert node_metadata.directory(found.engine) == n1.core.directory.encode()
+        assert node_metadata.directory(found.engine) == n1.core.metadata.encode()
         assert not node_metadata.is_blank(found.engine)
         found.engine.close()
         assert held == []
@@ -193,10 +193,10 @@ async def test_a_crash_after_the_question_was_asked_makes_no_second_node(tmp_pat
         host, port = address.split(":")
         identity = identity_for_joining(tmp_path / "d", NodeId("n2"))
         await introduce_to(host, int(port), config, b"", identity.store)
-        epoch = n1.core.directory.metadata.members_epoch
+        epoch = n1.core.metadata.current.members_epoch
         assert load_cluster_file(tmp_path / "d") is None
         await boot(config)
-        assert n1.core.directory.metadata.members_epoch == epoch
+        assert n1.core.metadata.current.members_epoch == epoch
         assert known(n1, "n2").directory == identity.store
 
 
@@ -248,11 +248,11 @@ async def test_a_gateway_is_no_place_to_join_and_the_message_says_which_port_is(
 async def test_a_wiped_disk_is_refused_under_its_old_name_and_taken_under_a_new_one(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         await boot(configured(tmp_path / "old", join=(address,)))
-        epoch = n1.core.directory.metadata.members_epoch
+        epoch = n1.core.metadata.current.members_epoch
         with pytest.raises(IdentityFenced, match="moot node decommission n2"):
             await bootstrap(configured(tmp_path / "wiped", join=(address,)))
         assert not (tmp_path / "wiped" / STORE).exists()
-        assert n1.core.directory.metadata.members_epoch == epoch
+        assert n1.core.metadata.current.members_epoch == epoch
         await boot(configured(tmp_path / "new", "n3", (4, 5, 6), join=(address,)))
 
 
@@ -269,10 +269,10 @@ async def test_a_removed_node_is_told_so_when_it_comes_back(tmp_path: Path) -> N
 async def test_a_directory_of_another_cluster_is_refused_and_nothing_changes_on_either_side(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         first = await boot(configured(tmp_path / "d", init="on"))
-        epoch = n1.core.directory.metadata.members_epoch
+        epoch = n1.core.metadata.current.members_epoch
         with pytest.raises(WrongCluster):
             await bootstrap(configured(tmp_path / "d", join=(address,)))
-        assert n1.core.directory.metadata.members_epoch == epoch
+        assert n1.core.metadata.current.members_epoch == epoch
         again = await boot(configured(tmp_path / "d"))
         assert again.cluster_file == first.cluster_file
         assert again.identity.boot_generation == 2, "the refused start was no boot"
@@ -281,10 +281,10 @@ async def test_a_directory_of_another_cluster_is_refused_and_nothing_changes_on_
 async def test_join_of_a_directory_that_has_joined_is_ignored(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         await boot(configured(tmp_path / "d", join=(address,)))
-        epoch = n1.core.directory.metadata.members_epoch
+        epoch = n1.core.metadata.current.members_epoch
         again = await boot(configured(tmp_path / "d", join=(address,)))
         assert again.identity.boot_generation == 2
-        assert n1.core.directory.metadata.members_epoch == epoch
+        assert n1.core.metadata.current.members_epoch == epoch
 
 
 async def test_a_clock_that_is_off_keeps_a_newcomer_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -294,7 +294,7 @@ async def test_a_clock_that_is_off_keeps_a_newcomer_out(tmp_path: Path, monkeypa
         monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms + 2_500)
         with pytest.raises(ClockSkewed, match=r"2\.5 s ahead of"):
             await bootstrap(configured(tmp_path / "d", join=(address,)))
-        assert registry.find(n1.core.directory.metadata.nodes, "n2") is None
+        assert registry.find(n1.core.metadata.current.nodes, "n2") is None
         monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms - 1_500)
         await boot(configured(tmp_path / "d", join=(address,)))
 
@@ -308,7 +308,7 @@ async def test_a_release_without_a_common_protocol_is_refused_and_the_numbers_ar
         error = error_of(answer.failure)
         assert isinstance(error, ReleaseMismatch)
         assert "7 to 9" in error.message
-        assert registry.find(n1.core.directory.metadata.nodes, "n2") is None
+        assert registry.find(n1.core.metadata.current.nodes, "n2") is None
 
 
 @pytest.mark.parametrize(
@@ -342,7 +342,7 @@ async def test_an_introduction_of_what_can_not_be_a_node_changes_nothing(tmp_pat
         answer, _ = await introduce(host, int(port), Introduction(**{**whole, **fields}))
         assert answer.failure is not None
         assert not answer.failure.retryable
-        assert [each.node for each in n1.core.directory.metadata.nodes] == ["n1"]
+        assert [each.node for each in n1.core.metadata.current.nodes] == ["n1"]
 
 
 @pytest.mark.parametrize("named", [False, True], ids=["alone", "with --join"])

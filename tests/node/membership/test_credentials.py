@@ -48,7 +48,7 @@ from cluster.security.invitation import Invitation
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.security.tls import newcomer_context
 from cluster.security.tokens import TokenSigner
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.v1 import admin_pb2, admin_pb2_grpc
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
@@ -89,7 +89,7 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
         assert ours is not None
         assert theirs is not None
         assert ours.secrets.encode() == theirs.secrets.encode()
-        access = n1.core.directory.metadata.access
+        access = n1.core.metadata.current.access
         assert {each.node: each.key for each in access.nodes} == {
             "n1": key_fingerprint(ours.key),
             "n2": key_fingerprint(theirs.key),
@@ -149,7 +149,7 @@ async def test_a_join_that_was_interrupted_may_use_its_invitation_again(tmp_path
         (tmp_path / "again" / "IDENTITY").write_text(identity)
         (tmp_path / "again" / SECRETS / "node.pem").write_bytes(key)
         await boot(configured(tmp_path / "again", join=(address,), invitation=config.invitation))
-        assert [each.node for each in n1.core.directory.metadata.nodes] == ["n1", "n2"]
+        assert [each.node for each in n1.core.metadata.current.nodes] == ["n1", "n2"]
 
 
 async def test_strangers_and_late_or_foreign_invitations_change_nothing(tmp_path: Path) -> None:
@@ -157,11 +157,11 @@ async def test_strangers_and_late_or_foreign_invitations_change_nothing(tmp_path
         late, foreign = await invite(n1, 1), Invitation.create(bytes(32)).text
         unknown = Invitation.create(Invitation.parse(late).authority).text
         stolen = await invite(n1, made_with=bytes(32))
-        version = n1.core.directory.metadata.version
+        version = n1.core.metadata.current.version
         for given in ("", late, foreign, unknown, stolen):
             with pytest.raises(InvitationInvalid):
                 await asyncio.wait_for(boot(configured(tmp_path / "d", join=(address,), invitation=given)), 20)
-        assert n1.core.directory.metadata.version == version
+        assert n1.core.metadata.current.version == version
         assert load_credentials(tmp_path / "d") is None
 
 
@@ -174,10 +174,10 @@ async def test_all_nodes_of_a_list_get_the_same_secrets_from_a_file_and_one_may_
     nodes = [Node(configured(tmp_path / name, name, ports, **settings)) for name, ports in places.items()]
     await asyncio.gather(*(node.start() for node in nodes))
     try:
-        await comes(lambda: all(len(node.core.directory.metadata.access.nodes) == 2 for node in nodes))
+        await comes(lambda: all(len(node.core.metadata.current.access.nodes) == 2 for node in nodes))
         joins = {"join": (f"127.0.0.1:{places['n2'][1]}",)}
         await boot(configured(tmp_path / "n3", "n3", secrets_file=str(file), **joins))
-        assert nodes[1].core.directory.metadata.access.node("n3") is not None
+        assert nodes[1].core.metadata.current.access.node("n3") is not None
         with pytest.raises(InvitationInvalid):
             await boot(configured(tmp_path / "n4", "n4", **joins))
     finally:
@@ -224,7 +224,7 @@ async def test_a_node_with_the_secrets_of_the_cluster_joins_in_spite_of_an_invit
         file.write_text(secrets_of(n1).text)
         for name, invitation in (("n2", await invite(n1, 1)), ("n3", str(tmp_path / "deleted"))):
             await boot(configured(tmp_path / name, name, join=(address,), secrets_file=str(file), invitation=invitation))
-            assert n1.core.directory.metadata.access.node(name) is not None
+            assert n1.core.metadata.current.access.node(name) is not None
 
 
 class Three:
@@ -263,7 +263,7 @@ async def three_nodes(tmp_path: Path) -> AsyncIterator[Three]:
     await asyncio.gather(*map(three.start, three.places))
     three.running.sort(key=lambda node: node.node)
     try:
-        await comes(lambda: all(len(node.core.directory.metadata.access.nodes) == 3 for node in three.running))
+        await comes(lambda: all(len(node.core.metadata.current.access.nodes) == 3 for node in three.running))
         yield three
     finally:
         await asyncio.gather(*(node.stop() for node in three.running))
@@ -299,7 +299,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
     n1, n2, n3 = three.running
     invitation, thief = await invite(n1), tmp_path / "thief"
     shutil.copytree(tmp_path / "n3" / SECRETS, thief / SECRETS)
-    credentials, before = load_credentials(thief), n2.core.directory.metadata
+    credentials, before = load_credentials(thief), n2.core.metadata.current
     assert credentials is not None
     with pytest.raises(InvalidRequest, match="itself"):
         await ask_one(three.way("n3").places[0], "DistrustNode", timeout_s=20, node_id="n3")
@@ -328,10 +328,10 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
         await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1._cluster_id, "n9"))
     with pytest.raises(InvitationInvalid):
         await boot(configured(tmp_path / "n9", "n9", join=(peer,), invitation=invitation))
-    assert [each.node for each in n1.core.directory.metadata.nodes] == ["n1", "n2", "n3"]
+    assert [each.node for each in n1.core.metadata.current.nodes] == ["n1", "n2", "n3"]
 
     # As after a crash between keeping the new secrets and the decision about them. No decisions are newer than this version.
-    n2.core.directory.metadata = replace(before, version=1 << 40)
+    n2.core.metadata.current = replace(before, version=1 << 40)
     peer = f"127.0.0.1:{n2.config.peer_port}"
     answer = await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=True)
     assert (answer.metadata.access.distrusted, answer.secrets) == (frozenset(), "")
@@ -345,11 +345,11 @@ async def test_a_stolen_node_is_dead_as_soon_as_that_is_decided(three: Three) ->
         return [each.node for each in n1._members.node_statuses() if each.state is State.ALIVE]
 
     await comes(lambda: alive() == ["n1", "n2", "n3"])
-    before = n1.core.directory.metadata
+    before = n1.core.metadata.current
     nodes = tuple(replace(each, distrusted=each.node == "n3") for each in before.access.nodes)
-    n1.core.directory.metadata = replace(before, access=replace(before.access, nodes=nodes))
+    n1.core.metadata.current = replace(before, access=replace(before.access, nodes=nodes))
     assert alive() == ["n1", "n2"]
-    n1.core.directory.metadata = before
+    n1.core.metadata.current = before
 
 
 async def test_secrets_that_nobody_has_are_replaced_by_others(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from cluster.ids import NodeId
 from cluster.local.ports import choose_ports
 from cluster.node.membership.data_directory import CORRUPT_FILE, DAMAGED, STORE
 from cluster.node.node import Node
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import bootstrap
 from cluster.storage.bundles import note_named
 from cluster.storage.engine import Batch, Family

@@ -38,7 +38,7 @@ async def test_the_decision_about_new_secrets_is_durable_before_they_are(
 ) -> None:
     """After a power cut in between, their maker heard only who had them, and that was nobody."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
-        own, engine, now = secrets_of(node), node._engine, node.core.directory.metadata
+        own, engine, now = secrets_of(node), node._engine, node.core.metadata.current
         sync, store, steps = type(engine).sync, SecretsFolder.store, list[str]()
 
         def noted_sync(self: Any) -> None:
@@ -127,7 +127,7 @@ async def test_secrets_are_replaced_after_a_recovery_has_lost_the_decision_about
         stolen = own.text
         number = await rotate(node, stolen=True)
         assert own.text != stolen
-        assert node.core.directory.metadata.access.secrets.safe_from == number == own.number
+        assert node.core.metadata.current.access.secrets.safe_from == number == own.number
 
 
 @pytest.mark.parametrize("stolen", [False, True])

@@ -60,7 +60,7 @@ def peer_ports(places: dict[str, Ports]) -> dict[str, int]:
 
 def seen_by(node: Node) -> dict[str, int]:
     """The nodes that this one sees alive, each with the peer port that its registry has."""
-    if not node.core.directory.metadata.nodes:
+    if not node.core.metadata.current.nodes:
         return {}
     statuses = [each for each in node._members.node_statuses() if each.state is State.ALIVE]
     return {each.node: each.registered.peer_port for each in statuses if each.registered is not None}

@@ -162,7 +162,7 @@ def test_an_erasure_in_the_log_runs_on_a_frozen_document(frozen: str, semantics:
 def test_a_leader_logs_no_erasure_while_replicas_differ(
     frozen: str, refusals: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     parts = told()
     parts.live("a").frozen = frozen
     replies, entries = parts.make_entries(parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked"))))
@@ -170,7 +170,7 @@ def test_a_leader_logs_no_erasure_while_replicas_differ(
 
 
 def test_an_erasure_that_ran_before_the_freeze_gets_its_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     parts = told()
     command = erase(parts, history=True, session=SESSION, sequence=4)
     (first,) = parts.apply(command)
@@ -184,7 +184,7 @@ def test_a_leader_erases_nothing_while_older_nodes_may_take_part(monkeypatch: py
     order = parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked for it")))
     (refused,), entries = parts.make_entries(order)
     assert (reason(refused), entries) == ("INVALID_REQUEST", [])
-    monkeypatch.setattr("cluster.shard.model.directory.ClusterMetadata.upgraded", True)
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     refusals, ((command,),) = parts.make_entries(order)
     assert (refusals, command.kind, command.channel) == ([], CommandKind.ERASE, ERASE_CHANNEL)
 

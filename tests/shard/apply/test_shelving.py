@@ -91,7 +91,12 @@ def test_listings_and_aggregates_see_the_last_change_of_a_document_that_was_shel
 
     page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
     assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]
-    assert Totals(parts.cache, parts.records)._stands(parts.directory.space("tally"), "a").index == 3
+    assert (
+        Totals(parts.cache, parts.records, parts.metadata, parts.programs, float, set())
+        ._stands(parts.metadata.space("tally"), "a")
+        .index
+        == 3
+    )
 
 
 def test_the_log_of_another_cluster_shelves_nothing() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
@@ -14,10 +16,9 @@ HOT, CALM = ("burn", "hot"), ("burn", "calm")
 class Measured:
     """Work on a clock that only it moves."""
 
-    def __init__(self) -> None:
+    def __init__(self, cpu_s: float = math.inf) -> None:
         self.now_s = 100.0
-        self.work = RecentWork()
-        self.work.clock = lambda: self.now_s
+        self.work = RecentWork(lambda: self.now_s, lambda: cpu_s)
 
     def run(self, document: tuple[str, str], took_s: float, steps: dict[str, int]) -> None:
         """One message of each principal, with so many steps."""
@@ -78,8 +79,7 @@ def test_of_many_documents_those_with_most_work_are_kept() -> None:
 
 
 def test_nobody_is_blamed_while_the_machine_stands_still() -> None:
-    measured = Measured()
-    measured.work.computed_s = lambda: 0.002
+    measured = Measured(cpu_s=0.002)
     measured.read(CALM, 5.0, "ann@acme")
     assert measured.work.summary().longest == (0.002, (CALM, "ann@acme", True))
 

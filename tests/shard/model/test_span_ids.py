@@ -8,8 +8,8 @@ from cluster.shard.model.traces import Traces
 
 def test_an_entry_that_is_proposed_again_at_its_index_gets_spans_of_its_own() -> None:
     """Its first copy was replaced by another leader's, and that was cut off in turn."""
-    traces = Traces()
-    traces.node, traces.spans = NodeId("n1"), []
+    traces = Traces(NodeId("n1"))
+    traces.spans = []
     shard, index = ShardId(1), LogIndex(9)
     for term in (Term(1), Term(3)):
         commands = []

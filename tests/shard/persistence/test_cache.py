@@ -24,7 +24,7 @@ from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks
 from cluster.shard.proposals.links import Links
-from cluster.shard.reads.connections import Connections
+from cluster.shard.reads.connections import GRACE_MS, Connections
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.engine import Batch, Family
@@ -224,7 +224,7 @@ def test_a_document_without_its_code_is_not_loaded_and_the_code_is_asked_for() -
     restarted = Parts(parts.engine, with_code=False)
     with pytest.raises(CodeMissing):
         restarted.live("a")
-    assert restarted.directory.missing
+    assert restarted.programs.missing
     assert len(restarted.cache) == 0
 
 
@@ -240,9 +240,9 @@ def test_a_state_that_does_not_load_is_damage() -> None:
 @pytest.mark.parametrize(
     "look_at",
     [
-        lambda parts: Alarms(parts.cache)._of(("tally", "a"), 0, 1),
-        lambda parts: Asks(parts.cache)._pending(("tally", "a"), "bob@acme"),
-        lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches())._find(("tally", "a")),
+        lambda parts: Alarms(parts.cache, parts.metadata, parts.usage)._of(("tally", "a"), 0, 1),
+        lambda parts: Asks(parts.cache, parts.metadata, parts.usage, parts.traces)._pending(("tally", "a"), "bob@acme"),
+        lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS)._find(("tally", "a")),
         lambda parts: Links(parts.cache)._find(("tally", "a"), 0.0),
         lambda parts: PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
         lambda parts: (parts.cache.touch(("tally", "a")), parts.make_entries()),

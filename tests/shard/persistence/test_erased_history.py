@@ -26,7 +26,9 @@ def history_of(parts: Parts) -> list[Piece]:
 
 def get(parts: Parts, pieces: list[Piece]) -> None:
     """Have a replica store history that another one has sent."""
-    stored = StoredShard(parts.records, parts.history, ShardLog.open(parts.engine, SHARD), parts.cache)
+    stored = StoredShard(
+        parts.records, parts.history, ShardLog.open(parts.engine, SHARD), parts.cache, parts.programs, parts.files
+    )
     stored.lacking = Lacking(LogIndex(0), LogIndex(99), b"")
     turn = ReadyBuilder()
     stored.write_history(pieces, pieces[-1][0], turn)

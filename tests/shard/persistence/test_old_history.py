@@ -140,7 +140,9 @@ def test_a_replica_knows_what_history_it_lacks_by_the_records_that_it_gets() -> 
     parts, other = told(), Parts()
     parts.save_all()
     (piece,) = parts.records.scan_all(parts.cache.generation, b"", 1 << 20)
-    stored = StoredShard(other.records, other.history, ShardLog.open(other.engine, SHARD), other.cache)
+    stored = StoredShard(
+        other.records, other.history, ShardLog.open(other.engine, SHARD), other.cache, other.programs, other.files
+    )
     stored.begin(LogIndex(1), turn := ReadyBuilder())
     stored.write([piece], LogIndex(1), turn)
     assert stored.partial is not None

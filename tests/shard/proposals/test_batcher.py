@@ -16,8 +16,8 @@ from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Deployment, Space
-from cluster.shard.model.directory import ClusterMetadata
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
@@ -40,7 +40,7 @@ def deployed(parts: Parts, bundle: bytes) -> None:
     """Deploy other code."""
     parts.store_code(bundle)
     timeline = (Deployment(TALLY, 1, "operator@moot", 0), Deployment(bundle_hash(bundle), 2, "operator@moot", 0))
-    parts.directory.absorb(ClusterMetadata(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
+    parts.metadata.absorb(ClusterMetadata(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
 
 
 def test_payloads_are_stored_canonically_and_with_the_code_that_they_were_checked_against() -> None:

@@ -87,7 +87,7 @@ def test_a_viewer_without_credit_is_skipped_and_catches_up_in_one_patch() -> Non
 
 def test_a_viewer_that_is_too_far_behind_gets_a_reset() -> None:
     parts = watched()
-    parts.directory.program(parts.live("a").code_hash).settings_now = Settings(change_ring_bytes=200)  # type: ignore[attr-defined]
+    parts.programs.get(parts.live("a").code_hash).settings_now = Settings(change_ring_bytes=200)  # type: ignore[attr-defined]
     opened(parts, 1, credit=1)
     for amount in range(9):
         parts.apply(parts.add("a", amount))

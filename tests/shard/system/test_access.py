@@ -23,7 +23,7 @@ from cluster.access import (
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.errors import InvalidName, InvalidPayload
 from cluster.ids import DocumentId, NodeId, Principal
-from cluster.shard.model.directory import ClusterMetadata
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import TOKEN_S_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram
 from cluster.shardmap.map import bootstrap

@@ -12,15 +12,14 @@ from cluster.documents.runtime import Code, Invocation, Program
 from cluster.errors import ApplyHalted, InvalidBundle, InvalidName, InvalidPayload, RejectedError, UnknownChannel, UnknownSpace
 from cluster.ids import DocumentId, NodeId, Principal
 from cluster.node.membership.join_server import required_version
-from cluster.shard.model import directory as directories
+from cluster.shard.model import program_cache
+from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, HeldAlarms
 from cluster.shard.model.deployments import Space
-from cluster.shard.model.directory import EVERYTHING_HELD, ClusterMetadata, Directory, HeldAlarms
-from cluster.shard.model.files import Files
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.system import program as system
 from cluster.shard.system.parts import PART_BYTES_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram, bundle_hash
 from cluster.shardmap.map import MapState, bootstrap
-from cluster.storage.memory import MemoryEngine
 from tests.core.tally import BUNDLE, TallyLoader, TallyProgram
 from tests.shard.parts import Parts
 
@@ -188,11 +187,11 @@ def test_isolated_commands_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_only_newer_decisions_replace_what_a_node_knows() -> None:
     parts = Parts()
     older = ClusterMetadata(1, None, (Space("other", b"x" * 32, 1, "", 0),))
-    assert not parts.directory.absorb(older)
-    assert parts.directory.absorb(ClusterMetadata(2, None, older.spaces))
-    assert parts.directory.code_for("other", "a") == b"x" * 32
+    assert not parts.metadata.absorb(older)
+    assert parts.metadata.absorb(ClusterMetadata(2, None, older.spaces))
+    assert parts.metadata.code_for("other", "a") == b"x" * 32
     with pytest.raises(UnknownSpace):
-        parts.directory.code_for("tally", "a")
+        parts.metadata.code_for("tally", "a")
 
 
 class CountingLoader(TallyLoader):
@@ -211,32 +210,32 @@ class Shelf(dict[bytes, bytes]):
     """Bundles by hash."""
 
 
-def shelved(*bundles: bytes) -> tuple[Directory, CountingLoader, list[bytes]]:
+def shelved(*bundles: bytes) -> tuple[ProgramCache, CountingLoader, list[bytes]]:
     loader = CountingLoader()
     shelf = Shelf({bundle_hash(bundle): bundle for bundle in bundles})
     builtin: dict[bytes, Program] = {}
-    return Directory(shelf, loader, builtin, Files(MemoryEngine())), loader, [bundle_hash(bundle) for bundle in bundles]
+    return ProgramCache(shelf, loader, builtin), loader, [bundle_hash(bundle) for bundle in bundles]
 
 
 def test_the_program_used_least_recently_is_compiled_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(directories, "PROGRAMS_MAX", 2)
-    directory, loader, (first, second, third) = shelved(b"tally 1", b"tally 2", b"tally 3")
+    monkeypatch.setattr(program_cache, "PROGRAMS_MAX", 2)
+    programs, loader, (first, second, third) = shelved(b"tally 1", b"tally 2", b"tally 3")
     for wanted in (first, second, first, third, second):
-        directory.program(wanted)
+        programs.get(wanted)
     assert loader.loads == 3, "nothing is dropped in the middle of a turn"
-    directory.program(first)
-    directory.program(third)
-    directory.drop_unused()
-    directory.program(first)
+    programs.get(first)
+    programs.get(third)
+    programs.drop_unused()
+    programs.get(first)
     assert loader.loads == 3
-    directory.program(second)
+    programs.get(second)
     assert loader.loads == 4
 
 
 def test_deployed_code_that_this_release_cannot_run_halts_apply() -> None:
-    directory, _, (old,) = shelved(b"tally old")
+    programs, _, (old,) = shelved(b"tally old")
     with pytest.raises(ApplyHalted):
-        directory.program(old)
+        programs.get(old)
 
 
 def test_log_semantics_4_begins_when_protocol_4_is_required() -> None:

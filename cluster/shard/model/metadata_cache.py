@@ -1,0 +1,108 @@
+"""A node's local copy of the cluster metadata, indexed for lookups.
+
+Every node keeps the complete metadata in memory and on disk, so no request waits for the system shard. A newer version replaces
+the whole copy.
+"""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+
+from cluster.empty import NO_ENTRIES
+from cluster.errors import UnknownSpace
+from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
+from cluster.shard.model.compilations import Compilations
+from cluster.shard.model.deployments import Space
+from cluster.shard.model.settings import KnownSettings
+from cluster.shard.model.usage import Usage
+from cluster.shardmap.map import SYSTEM_SPACE
+
+
+class MetadataCache:
+    """The newest cluster metadata that this node has received.
+
+    system_code: the code hash of the system document. usage, compilations: updated whenever balances or deployments change.
+    history_ms: the history retention of spaces that do not set their own.
+    """
+
+    def __init__(self, system_code: bytes, usage: Usage, compilations: Compilations, history_ms: float = math.inf) -> None:
+        self._system_code = system_code
+        self._usage = usage
+        self._compilations = compilations
+        self.current = ClusterMetadata()
+        self.settings = KnownSettings(history_ms)
+        self.newly_isolated: list[Isolated] = []
+        """The commands that the last update isolated."""
+        self._spaces: dict[str, Space] = {}
+        self._isolated: dict[tuple[int, int], dict[int, Isolated]] = {}
+        """Isolated commands by shard and log index, then by offset."""
+        self._owners: dict[str, frozenset[str]] = {}
+        """The owners of each space that has any."""
+
+    @property
+    def semantics(self) -> int:
+        """The rules that new entries of the log follow."""
+        return self.current.semantics
+
+    @property
+    def codes(self) -> frozenset[bytes]:
+        """All code in the timelines of all spaces."""
+        return frozenset(deployment.code_hash for space in self._spaces.values() for deployment in space.walked)
+
+    def absorb(self, metadata: ClusterMetadata) -> bool:
+        """Replace the cached metadata if `metadata` is newer. Returns whether it was."""
+        if metadata.version <= self.current.version:
+            return False
+        self.newly_isolated = [item for item in metadata.isolated if self.isolated(item.shard, item.index, item.offset) is None]
+        if metadata.access is not self.current.access:
+            self._owners = metadata.access.owners
+        self.current = metadata
+        self._usage.decided(metadata.balances)
+        self.settings.decided(metadata.settings)
+        if metadata.spaces != tuple(self._spaces.values()):
+            self._spaces = {space.name: space for space in metadata.spaces}
+            self._compilations.keep(self.codes)
+        self._isolated = {}
+        for item in metadata.isolated:
+            self._isolated.setdefault((item.shard, item.index), {})[item.offset] = item
+        return True
+
+    def encode(self) -> bytes:
+        return self.current.encode()
+
+    def absorb_encoded(self, data: bytes) -> bool:
+        return self.absorb(msgspec.msgpack.decode(data, type=ClusterMetadata))
+
+    def space(self, name: str) -> Space:
+        """The deployed space. Raises UnknownSpace, which names the others only in a plain cluster: there they are no secret."""
+        space = self._spaces.get(name)
+        if space is None:
+            known = "" if self.current.access.secure else f" (deployed: {', '.join(sorted(self._spaces)) or 'none'})"
+            raise UnknownSpace(f"no space {name!r} is deployed{known}", space=name[:63])
+        return space
+
+    def code_for(self, space: str, key: str) -> bytes:
+        """The code that a new document gets. Raises UnknownSpace."""
+        if space == SYSTEM_SPACE:
+            return self._system_code
+        return self.space(space).code_for(key)
+
+    def related(self, space: str, other: str) -> bool:
+        """Whether documents of another space may have what those of a space export without `to=`: if the two have an owner in
+        common, or the space has none.
+        """
+        owners = self._owners.get(space)
+        return owners is None or space == other or not owners.isdisjoint(self._owners.get(other, ()))
+
+    def find_space(self, name: str) -> Space | None:
+        """The deployed space. None if there is none, and for the system's own space."""
+        return self._spaces.get(name)
+
+    def isolates(self, shard: int, index: int) -> bool:
+        """Whether some command of this entry is isolated."""
+        return (shard, index) in self._isolated
+
+    def isolated(self, shard: int, index: int, offset: int) -> Isolated | None:
+        return self._isolated.get((shard, index), NO_ENTRIES).get(offset)

@@ -1,0 +1,87 @@
+"""A node's compiled programs, by the content hash of their bundle."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import Protocol
+
+from cluster.documents.runaways import unguarded
+from cluster.documents.runtime import Loader, Program
+from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
+from cluster.shard.model.compilations import Compilations
+from cluster.storage.bundles import note_named
+from cluster.storage.engine import Batch
+
+PROGRAMS_MAX = 256
+"""Compiled programs in memory. The least recently used is dropped, and compiled again when it is needed."""
+
+
+class Bundles(Protocol):
+    """Where code comes from, by its hash."""
+
+    def get(self, code_hash: bytes) -> bytes | None: ...
+
+
+class ProgramCache:
+    """An LRU cache that compiles bundles on demand, and records which bundles the node must fetch from its peers.
+
+    builtin: programs that have no bundle and are never evicted. named: the stored value of `self.named`.
+    """
+
+    def __init__(self, bundles: Bundles, loader: Loader, builtin: dict[bytes, Program], named: Iterable[bytes] = ()) -> None:
+        self._bundles = bundles
+        self._loader = loader
+        self._builtin = builtin
+        self._programs: OrderedDict[bytes, Program] = OrderedDict()
+        self.compilations = Compilations()
+        """Which nodes have compiled which code."""
+        self.missing: set[bytes] = set()
+        """Bundles that were requested but are not on this node. The node core fetches them."""
+        self.named = set(named)
+        """Code that checkpoints and history received from peers refer to. It may be older than every deployment timeline."""
+        self.seeks_code = False
+        """Whether this node is missing code that a peer may have, even a peer that is down."""
+
+    def note_search(self, *, pending: bool) -> None:
+        """Record whether the search for missing bundles still has a peer to ask."""
+        self.seeks_code = pending
+
+    def name_code(self, code_hash: bytes, batch: Batch) -> None:
+        """Record that a stored checkpoint or history refers to this code, so that the node fetches it even after a restart."""
+        if code_hash not in self.named and code_hash not in self._builtin:
+            self.named.add(code_hash)
+            note_named(batch, code_hash)
+
+    def get(self, code_hash: bytes) -> Program:
+        """Compiled code. Raises CodeMissing if the bundle is not on this node or is damaged, and notes that it must be
+        fetched, or if the loader cannot compile it yet. Raises ApplyHalted if this release cannot run the code.
+        """
+        program = self._builtin.get(code_hash)
+        if program is not None:
+            return program
+        program = self._programs.get(code_hash)
+        if program is not None:
+            self._programs.move_to_end(code_hash)
+            return program
+        try:
+            bundle = self._bundles.get(code_hash)
+        except StorageDamaged:  # it is no part of a replica, and no snapshot brings it
+            bundle = None
+        if bundle is None:
+            self.missing.add(code_hash)
+            raise CodeMissing(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)
+        try:
+            with unguarded():
+                program = self._loader.load(bundle)
+        except InvalidBundle as error:
+            # An earlier release accepted it when it was deployed. So this is no fault of the client.
+            raise ApplyHalted(f"this release cannot run the bundle {code_hash.hex()[:12]}: {error.message}") from error
+        self._programs[code_hash] = program
+        self.missing.discard(code_hash)
+        return program
+
+    def drop_unused(self) -> None:
+        """Forget programs if there are too many. Only between two turns: what an entry needs must stay until it is applied."""
+        while len(self._programs) > PROGRAMS_MAX:
+            self._programs.popitem(last=False)
