@@ -161,7 +161,7 @@ def test_a_version_without_a_needed_hook_is_refused_and_failed_upgrades_are_list
                 path.write_text(source.replace("entries: list[int]", "entries: list[str]").replace("(number)", "(str(number))"))
                 refused = await run_moot(live, "space", "deploy", SPACE, str(path))
                 assert refused.code == Exit.REFUSED
-                assert "field entries: it was int and is str" in refused.json["error"]["message"]
+                assert "field entries: the type changed from int to str" in refused.json["error"]["message"]
                 assert "ledger.py:15" in refused.json["error"]["message"]
 
                 hook = "    @on.upgrade(since=1)\n    def lead(self, ctx: Command) -> None:\n        self.entries[99] = 1\n\n"

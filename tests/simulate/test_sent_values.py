@@ -47,7 +47,7 @@ def test_messages_and_answers_are_logged_in_the_canonical_spelling(define: Defin
     worker = document.visitor("worker@acme")
     worker.add(reading=SENT)
     ask = worker.measure()
-    with pytest.raises(InvalidPayload, match=r"Reading\.at: the time has no zone"):
+    with pytest.raises(InvalidPayload, match=r"Reading\.at: the time has no time zone"):
         worker.answer(ask, {"at": "2026-01-31T12:00:00", "value": 1})
     worker.answer(ask, SENT)
     assert worker.view()["readings"] == [KEPT, KEPT]

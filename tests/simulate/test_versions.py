@@ -91,7 +91,10 @@ def test_a_hook_runs_once(define: Define) -> None:
     ("source", "told"),
     [
         (FIRST.replace("stars: int", "new: int = 0\n    stars: int"), "version: the code is version 1.*write version=2"),
-        (second("stars: int = field.public(0)", "stars: float = field.public(0.0)"), "field stars: it was int and is float"),
+        (
+            second("stars: int = field.public(0)", "stars: float = field.public(0.0)"),
+            "field stars: the type changed from int to float",
+        ),
         (second("def star(self, ctx: Command)", "def star(self, ctx: Command, by: int)"), "star needs by now"),
     ],
 )

@@ -42,7 +42,7 @@ def type_of(value: object, /) -> Any:
     """type(value)."""
     kind = value.__class__
     if issubclass(kind, _CLOSED):
-        raise TypeError("documents can ask for the type of a value, not for that of a class or function")
+        raise TypeError("type() cannot be applied to a class, function or module in a document")
     kind = _KNOWN_AS.get(kind, kind)
     return GUARDS_BY_TYPE.get(kind, kind)
 
@@ -124,7 +124,7 @@ class _Alias(type):
 
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> _Alias:
         if any(isinstance(base, _Alias) for base in bases):
-            raise TypeError(f"a subclass of {bases[0].__name__} would step around the budget: hold one")
+            raise TypeError(f"cannot subclass {bases[0].__name__}, which would bypass the step budget: use composition")
         return super().__new__(cls, name, bases, members)
 
     def __call__(cls, *arguments: Any, **named: Any) -> Any:

@@ -356,7 +356,7 @@ def _decode(value: bytes, /, encoding: str = "utf-8", errors: str = "strict") ->
 
 def _check_encoding(encoding: str, errors: str) -> None:
     if encoding.lower() not in ("utf-8", "utf8", "ascii") or errors != "strict":
-        raise ValueError("documents encode and decode strict utf-8 and ascii")
+        raise ValueError("only strict utf-8 and ascii are supported in this document")
 
 
 _RECLASSIFIED: Final = {
@@ -410,7 +410,7 @@ def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed:
 
 def _from_bytes(bytes: Any, byteorder: Any = "big", *, signed: bool = False) -> int:
     if len(charge_copy(bytes)) > 256:
-        raise OverflowError("whole numbers have at most 2048 bits in a document")
+        raise OverflowError("integers in a document are limited to 2048 bits")
     return bounded(int.from_bytes(bytes, byteorder, signed=signed))
 
 

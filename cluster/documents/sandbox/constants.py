@@ -19,7 +19,7 @@ from cluster.documents.state.errors import known_as
 
 
 def _refuse(*_: object, **__: object) -> NoReturn:
-    raise TypeError("this is a constant, which all documents share: change a copy of it, or declare a field")
+    raise TypeError("cannot modify a constant, which all documents share: modify a copy, or declare a field")
 
 
 def _while_loading(native: Callable[..., Any]) -> Callable[..., Any]:

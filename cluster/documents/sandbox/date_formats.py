@@ -97,10 +97,10 @@ def strptime(date_string: str, format: str, /) -> datetime:
 def _pattern(template: str) -> re.Pattern[str]:
     """Compile a format. An invalid format raises TypeError, so that handlers do not mistake it for an invalid date."""
     if len(template) > _FORMAT_CHARACTERS_MAX:
-        raise TypeError(f"the format of a date has at most {_FORMAT_CHARACTERS_MAX} characters")
+        raise TypeError(f"a date format can have at most {_FORMAT_CHARACTERS_MAX} characters")
     found = unread(template)
     if found:
-        raise TypeError(f"strptime cannot read {found} in a document, or not twice")
+        raise TypeError(f"the strptime directive {found} is repeated, or is not supported in a document")
     parts = []
     for part in re.findall(r"%.|\s+|[^%\s]+", template):
         if part[0] == "%" and part != "%%":

@@ -27,7 +27,7 @@ PAUSES: Final = {"sleep": "after", "until": "at"}
 """Maps each method that pauses a flow to the `ctx` method that sets the alarm."""
 _GROUPS: Final = ("all", "first")
 _STEP_NAME: Final = re.compile(r"[^\W\d][\w-]*\Z")
-_OWN_LINE: Final = "give it a line of its own: `answer = await ...`"
+_OWN_LINE: Final = "move the await to a separate statement: `answer = await ...`"
 
 Refuse = Callable[[ast.AST, str, str], None]
 """A callback that reports why a flow cannot be deployed. It takes the syntax node, the reason and a suggested fix."""
@@ -124,7 +124,7 @@ class FlowSyntax:
         for wait in awaits:
             if name := self.said_name(wait.value):
                 if name in self._named:
-                    self._refuse(wait, f"two steps are called {name}", "give them different names")
+                    self._refuse(wait, f"two steps are named {name}", "give them different names")
                 self._named.add(name)
         self._temporaries = 0
         self._loops: list[str] = []
@@ -174,10 +174,10 @@ class FlowSyntax:
             case ast.Match():
                 return self._match(node)
             case ast.AugAssign():
-                self._refuse(node, "something else in this statement runs before what it waits for", _OWN_LINE)
+                self._refuse(node, "another part of this statement is evaluated before the await", _OWN_LINE)
                 return [node]
         kind = type(node).__name__.removeprefix("Async").lower()
-        self._refuse(node, f"nothing can wait inside of this {kind} statement", "await before it, and keep the result")
+        self._refuse(node, f"await is not allowed inside this {kind} statement", "await before it, and keep the result")
         return [node]
 
     def _lifted(self, value: ast.expr, label: str) -> tuple[list[ast.stmt], ast.expr]:
@@ -186,7 +186,7 @@ class FlowSyntax:
         if not waits:
             return [], value
         if len(waits) > 1 or _runs_first(value) is not waits[0]:
-            reason = "something else in this statement runs before or beside what it waits for"
+            reason = "the await must be the only one in this statement, and must be evaluated first"
             self._refuse(waits[-1], reason, _OWN_LINE)
             return [], value
         if isinstance(value, ast.NamedExpr) and value.value is waits[0]:
@@ -210,7 +210,7 @@ class FlowSyntax:
         self._named.add(name)
         step = Step(len(self.steps) + 1, name, target, wait.value, named=bool(named))
         if any(isinstance(each, ast.Await) for each in own(wait.value)):
-            self._refuse(wait, "something else in this statement runs before what it waits for", _OWN_LINE)
+            self._refuse(wait, "another part of this statement is evaluated before the await", _OWN_LINE)
         step.value = _Calls(self, name).visit(wait.value)
         self.steps.append(step)
         return ast.copy_location(step, wait)
@@ -218,7 +218,9 @@ class FlowSyntax:
     def _while(self, node: ast.While) -> ast.stmt:
         if _waits(node.test):
             if node.orelse:
-                self._refuse(node, "this loop waits in its condition, and has an else", "write `while True:`, and break")
+                self._refuse(
+                    node, "a loop with an await in its condition cannot have an else clause", "write `while True:`, and break"
+                )
             before, test = self._lifted(node.test, "")
             leave = ast.copy_location(ast.If(ast.UnaryOp(ast.Not(), test), [ast.Break()], []), node)
             node.test, node.body = ast.Constant(True), [*before, leave, *self._block(node.body)]
@@ -244,8 +246,8 @@ class FlowSyntax:
 
     def _try(self, node: ast.Try) -> ast.stmt:
         if any(_waits(each) for each in node.finalbody):
-            reason = "a finally block ends with its command, and cannot wait"
-            self._refuse(node.finalbody[0], reason, "await behind the try statement")
+            reason = "await is not allowed in a finally block, which must finish within its command"
+            self._refuse(node.finalbody[0], reason, "await after the try statement")
             return node
         if node.finalbody and any(_waits(each) for each in node.handlers):
             inner = ast.copy_location(ast.Try(node.body, node.handlers, node.orelse, []), node)
@@ -258,7 +260,9 @@ class FlowSyntax:
                 handler.body = self._block(handler.body)
                 continue
             if any(isinstance(each, ast.Raise) and each.exc is None for part in handler.body for each in _of_handler(part)):
-                self._refuse(handler, "this handler waits, and forgets what it has caught", "raise another exception")
+                self._refuse(
+                    handler, "an except block that awaits cannot re-raise the caught exception", "raise a new exception"
+                )
             body = self._block(handler.body)
             chosen: list[ast.stmt] = []
             if handler.name:
@@ -274,7 +278,7 @@ class FlowSyntax:
         cases: list[ast.If] = []
         for each in node.cases:
             if each.guard is not None and _waits(each.guard):
-                self._refuse(each.guard, "nothing can wait inside of a guard", "await before it, and keep the result")
+                self._refuse(each.guard, "await is not allowed in a case guard", "await before it, and keep the result")
             waits, body = any(_waits(part) for part in each.body), self._block(each.body)
             each.body, cases = _moved([], body, variable, cases, each.body[0]) if waits else (body, cases)
         return [*before, ast.copy_location(Choice(variable, node, cases), node) if cases else node]
@@ -289,11 +293,11 @@ class FlowSyntax:
                     str(each.value.value) for each in options if each.arg == "step" and isinstance(each.value, ast.Constant)
                 ]
                 if said and not _STEP_NAME.match(said[0]):
-                    self._refuse(value, f"{said[0]!r} is no name for a step", "use letters, digits, _ and -")
+                    self._refuse(value, f"invalid step name {said[0]!r}", "use letters, digits, _ and -")
                 if any(each.arg == "step" for each in options):
                     value.keywords = [each for each in options if each.arg != "step"]
                     if not said:
-                        self._refuse(value, "the name of a step is known only when it runs", 'write a text: `step="paid"`')
+                        self._refuse(value, "the name of a step must be a constant", 'use a string literal: `step="paid"`')
                     self._said[id(value)] = "".join(said)
         return self._said.get(id(value), "")
 
@@ -321,11 +325,11 @@ class FlowSyntax:
 
     def refuse_untyped(self, node: ast.Call) -> None:
         """Reject an ask that declares no answer type."""
-        self._refuse(node, "the answer has no type", "name it behind the request: `ctx.ask(who, request, str, ...)`")
+        self._refuse(node, "the answer has no type", "pass the type after the request: `ctx.ask(who, request, str, ...)`")
 
     def refuse_unheard(self, node: ast.expr) -> None:
         """Reject an awaitable that is never awaited."""
-        self._refuse(node, "nobody waits for this", f"write `await {_shown(node)}`")
+        self._refuse(node, "this call is never awaited", f"write `await {_shown(node)}`")
 
 
 def _moved(

@@ -228,7 +228,7 @@ def _in_both(one: _Names | None, other: _Names | None) -> _Names | None:
 
 # Values that cannot be kept across an await
 
-_EXCEPTION: Final = "an exception: keep its text, or what it carries"
+_EXCEPTION: Final = "an exception: keep its message or its attributes"
 
 
 def _refuse_unstorable(
@@ -256,19 +256,23 @@ def _refuse_unstorable(
         for name in step.kept:
             if "" not in found.get(name, {""}):
                 what, _, instead = min(found[name]).partition(": ")
-                shown = f"what is left of `{name}`" if " " in name else name
-                refuse(step, f"{shown} cannot wait, because it is {what}", instead or "make it again behind the await")
+                shown = f"the rest of `{name}`" if " " in name else name
+                refuse(
+                    step,
+                    f"{shown} cannot be kept across an await, because it is {what}",
+                    instead or "create it again after the await",
+                )
 
 
 def _unstorable(value: ast.expr, lists: Set[str]) -> str:
     """Describe an expression's value if the state cannot hold it, or return "". List elements have no stable identity."""
     match value:
         case ast.Subscript(value=ast.Attribute(value=ast.Name(id="self"), attr=name), slice=key) if name in lists:
-            return "" if isinstance(key, ast.Slice) else "an element of a list: keep its position, or use a Table"
+            return "" if isinstance(key, ast.Slice) else "an element of a list: keep its index, or use a Table"
         case ast.Call(func=ast.Name(id="@rest"), args=[ast.Attribute(value=ast.Name(id="self"), attr=name)]) if name in lists:
-            return "elements of a list: go through their positions, or use a Table"
+            return "elements of a list: iterate over their indexes, or use a Table"
         case ast.Call(func=ast.Name(id="@wait" | "@sent")):
-            return "an open question, pause or message: wait for it first, for several with ctx.all, or use a flow beside it"
+            return "a pending ask, pause or message: await it first, await several with ctx.all, or start a concurrent flow"
         case ast.Lambda():
             return "a function"
         case ast.GeneratorExp():

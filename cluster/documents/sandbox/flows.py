@@ -111,7 +111,7 @@ def lower(tree: ast.Module, flows: Set[str], documents: Set[str], records: Set[s
             part.body = body
     for node in walk(tree):
         if isinstance(node, ast.AsyncFunctionDef):
-            refuse(node, "only the methods of a document can wait", "make it a method of the class")
+            refuse(node, "only the methods of a document can be async", "make it a method of the class")
     return findings
 
 
@@ -147,18 +147,20 @@ class _Flow:
     def _is_possible(self) -> bool:
         function, name, refuse = self._function, self._function.name, self._refuse
         if len([*function.args.posonlyargs, *function.args.args]) < 2:
-            refuse(function, "a flow takes (self, ctx: Command, ...)", "add the parameter")
+            refuse(function, "a flow must take (self, ctx: Command, ...)", "add the parameter")
             return False
         if function.decorator_list:
-            reason = f"{name} waits, and handlers end at once"
+            reason = f"{name} is a flow, so it cannot be a handler or have a decorator"
             refuse(function, reason, f"start it in a handler: `ctx.start(self.{name}, ...)`")
         if any(yields(function)):
-            refuse(function, f"{name} waits, and gives items one by one", "return a list")
+            refuse(function, f"{name} is a flow, so it cannot use yield", "return a list")
         for node in own(ast.Module(function.body, [])):
             match node:
                 case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr=attribute) if attribute in self._flows:
                     refuse(
-                        node, f"{attribute} of the base class would go on as {attribute} of this one", "give one another name"
+                        node,
+                        f"the base class's flow {attribute} would resume as this class's {attribute}",
+                        "rename one of them",
                     )
         return True
 

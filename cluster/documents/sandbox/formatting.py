@@ -87,7 +87,7 @@ def escape_html(s: str, quote: bool = True) -> str:
 def quote(string: str, safe: str = "/", encoding: None = None, errors: None = None) -> str:
     """urllib.parse.quote(string, safe). URLs are always encoded as UTF-8."""
     if encoding is not None or errors is not None:
-        raise ValueError("addresses are UTF-8: leave encoding and errors out")
+        raise ValueError("URLs are always encoded as UTF-8: omit encoding and errors")
     charge_items(12 * len(string))  # up to four bytes per character, each as %XX
     return urllib.parse.quote(_plain_text(string), _plain_text(safe))
 
@@ -150,7 +150,7 @@ def format_percent(template: Any, arguments: Any) -> str:
         done.append(template[place:start])
         match = _PERCENT.match(syntax, start)
         if match is None:
-            raise ValueError("a conversion of the template is not one that documents have")
+            raise ValueError("the template has a % conversion that documents do not support")
         name, flags, width, precision, kind = match.groups()
         place = match.end()
         if kind == "%":
@@ -180,7 +180,7 @@ def format_percent(template: Any, arguments: Any) -> str:
 def _check_digits(number: Decimal) -> None:
     """Reject a decimal that is too long to print as an integer. Python would do so only after computing all its digits."""
     if number and number.adjusted() >= _DIGITS_MAX:
-        raise ValueError(f"an integer is written with at most {_DIGITS_MAX} digits")
+        raise ValueError(f"cannot format an integer with more than {_DIGITS_MAX} digits")
 
 
 def format_template(template: str, /, *arguments: object, **named: object) -> str:
@@ -199,7 +199,7 @@ def _expand(template: str, arguments: tuple[object, ...], named: dict[str, objec
             continue
         charge(4)
         if not _FIELD.match(_as_read(field)):
-            raise ValueError("format fields name an argument and nothing inside it")
+            raise ValueError("a format field can only name an argument, not its attributes or items")
         if not field:
             field, auto[0] = str(auto[0]), auto[0] + 1
         value = arguments[int(field)] if field.isascii() and field.isdigit() else named[field]
@@ -216,7 +216,7 @@ def _charged(result: str) -> str:
 def _charge_for_spec(value: str | int | float | Decimal, spec: str) -> None:
     match = SPEC.match(_as_read(spec))
     if match is None:
-        raise ValueError("the format specification is not one that documents have")
+        raise ValueError("documents do not support this format specification")
     width, precision, _ = match.groups()
     _charge_for_width(width, precision)
     if isinstance(value, Decimal):
@@ -251,7 +251,7 @@ def is_authored(function: object) -> bool:
 def _own_text(shown: object, method: str) -> str:
     """Check that an author's special method returned a string, and return it."""
     if not isinstance(shown, str):
-        raise TypeError(f"{method} returned something that is not a string")
+        raise TypeError(f"{method} must return a string")
     return shown
 
 

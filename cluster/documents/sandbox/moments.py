@@ -82,7 +82,7 @@ def strftime(moment: date | time, /, format: str) -> str:
     """moment.strftime(format)."""
     charge_items(16 * len(format))
     if unknown := unwritten(format):
-        raise ValueError(f"{unknown} depends on the machine, or is no directive of strftime")
+        raise ValueError(f"{unknown} depends on the machine, or is not a strftime directive")
     if isinstance(moment, time):
         moment = datetime.combine(date(1900, 1, 1), moment)
     elif not isinstance(moment, datetime):
@@ -131,4 +131,4 @@ def fromtimestamp(timestamp: float, tz: tzinfo | None = None) -> datetime:
 
 def _check_zone(zone: tzinfo | None) -> None:
     if zone is None:
-        raise ValueError("without a time zone this depends on the machine; say which: UTC")
+        raise ValueError("without a time zone, the result depends on the machine; specify one, such as UTC")

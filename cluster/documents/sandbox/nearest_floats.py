@@ -60,7 +60,7 @@ def power(base: float, exponent: float) -> float:
     if exponent.is_integer():
         return _whole_power(base, int(exponent))
     if base < 0:
-        raise ValueError("a fractional power of a negative number is complex, and documents have no complex numbers")
+        raise ValueError("a fractional power of a negative number is complex, and documents do not support complex numbers")
     root = math.sqrt(base)
     numerator, denominator = root.as_integer_ratio()
     if (numerator**2, denominator**2) == base.as_integer_ratio():  # the result may be an exact midpoint
@@ -102,7 +102,7 @@ def power_of_format_1(base: Any, exponent: Any) -> float:
     if exponent == 0.5 and base >= 0:
         return math.sqrt(base)
     if exponent != int(exponent) or abs(exponent) > 2048:
-        raise ValueError("a float can only be raised to a whole number up to 2048, or to 0.5")
+        raise ValueError("a float can only be raised to an integer up to 2048, or to 0.5")
     charge(8)
     result, square, left = 1.0, float(base), abs(int(exponent))
     while left:

@@ -191,7 +191,7 @@ def assignable(value: T) -> T:
 def bounded(number: T) -> T:
     """Return `number`. Raises OverflowError for an integer with a magnitude of 2**2048 or more."""
     if number.__class__ is int and not -NUMBER_END < number < NUMBER_END:  # type: ignore[operator]
-        raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
+        raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
     return number
 
 
@@ -288,7 +288,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
             return power(base, exp) if METER.semantics >= 2 else power_of_format_1(float(base), exp)
         size = base.bit_length()
         if size > 1 and (size - 1) * exp > NUMBER_BITS_MAX:
-            raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
+            raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
         charge(size * exp >> 6)
         return bounded(base**exp)
     if isinstance(base, int | float) and isinstance(exp, int | float) and mod is None:
@@ -297,7 +297,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
         charge(64)
         _charge_decimals(base, exp)
         if METER.semantics < 2 and not isinstance(exp, int):
-            raise TypeError("a Decimal can only be raised to a whole number")
+            raise TypeError("a Decimal can only be raised to an integer power")
     if isinstance(exp, Decimal) and METER.semantics >= 2:
         charge(2 * FUNCTION_STEPS)
     if mod is not None and METER.semantics >= 4:  # the operands are expanded to integers
@@ -310,7 +310,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
 def lshift(left: Any, right: Any, /) -> Any:
     if isinstance(left, int) and isinstance(right, int):
         if left and left.bit_length() + right > NUMBER_BITS_MAX:
-            raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
+            raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
         if not left:
             return 0 if right >= 0 else left << right
     return left << right

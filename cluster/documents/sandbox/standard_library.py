@@ -150,7 +150,7 @@ def wraps(wrapped: Callable[..., Any]) -> Callable[[FunctionType], FunctionType]
 
     def decorate(wrapper: FunctionType) -> FunctionType:
         if wrapper.__class__ is not FunctionType:
-            raise TypeError("wraps decorates functions")
+            raise TypeError("wraps can only decorate a function")
         code, names = wrapper.__code__, wrapper.__globals__
         named = FunctionType(code, names, wrapper.__name__, wrapper.__defaults__, wrapper.__closure__)
         named.__kwdefaults__ = wrapper.__kwdefaults__
@@ -315,7 +315,7 @@ def _on_heap(native: Callable[..., Any]) -> Callable[..., Any]:
 
     def on_list(heap: Any, /, *item: Any) -> Any:
         if heap.__class__ is not list:
-            raise TypeError("a heap is a list of your own")
+            raise TypeError("a heap must be a mutable list")
         charge((1 + len(heap).bit_length()) * (1 + charge_traversal([*item, *heap[:1]])))
         return native(heap, *item)
 
@@ -402,7 +402,7 @@ def attrgetter(name: str, /, *more: str) -> Callable[[Any], Any]:
 def _check_public(*names: str) -> None:
     charge_visited(sum(len(name) // COMPARED_PER_STEP for name in names if isinstance(name, str)))
     if any(part.startswith("_") for name in names for part in name.split(".")):
-        raise ValueError("attributes with an underscore are named in the source")
+        raise ValueError("an attribute that starts with an underscore cannot be accessed by name")
 
 
 def methodcaller(name: str, /, *args: Any, **kwargs: Any) -> Callable[[Any], Any]:
@@ -462,7 +462,7 @@ def dist(one: Iterable[float], other: Iterable[float], /) -> float:
 def factorial(number: int, /) -> int:
     """math.factorial, limited to results below 2**2048."""
     if number > 300:
-        raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
+        raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
     charge(1 + max(number, 0))
     return bounded(math.factorial(number))
 
@@ -472,7 +472,7 @@ def choices(native: Callable[[int, int], int]) -> Callable[[int, int], int]:
 
     def guarded(number: int, count: int, /) -> int:
         if number > NUMBER_BITS_MAX and count > 1 and min(count, abs(number - count)) > 64:
-            raise OverflowError(f"whole numbers have at most {NUMBER_BITS_MAX} bits in a document")
+            raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")
         charge(1 + max(0, min(number, count)))
         return bounded(native(number, count))
 
@@ -604,7 +604,7 @@ def _of_data(native: Callable[..., Any]) -> Callable[..., Any]:
 def _short(number: Decimal) -> Decimal:
     """Bound a decimal's exponent, because Python expands all its digits to compute an exact sum."""
     if abs(number.adjusted()) >= NUMBER_DIGITS_MAX:
-        raise OverflowError(f"statistics take decimals of at most {NUMBER_DIGITS_MAX} digits")
+        raise OverflowError(f"statistics functions accept decimals of at most {NUMBER_DIGITS_MAX} digits")
     charge(abs(number.adjusted()) // 4)
     return +number
 

@@ -38,16 +38,18 @@ _WRITING_OPTIONS: Final = ("delimiter", "quotechar", "escapechar", "doublequote"
 def _options(dialect: Any, given: dict[str, Any]) -> dict[str, Any]:
     """Merge a dialect's options with the explicit ones. Raises csv.Error, TypeError or ValueError."""
     if not isinstance(dialect, str):
-        raise TypeError('a dialect is "excel", "excel-tab" or "unix"; give its options beside it, such as delimiter=";"')
+        raise TypeError(
+            'the dialect must be "excel", "excel-tab" or "unix"; pass other options as keywords, such as delimiter=";"'
+        )
     if dialect not in _DIALECTS:
         raise csv.Error("unknown dialect")
     options = _DIALECTS[dialect] | given
     if options.get("quoting", csv.QUOTE_MINIMAL) not in _QUOTING:
-        raise ValueError("quoting is QUOTE_MINIMAL, QUOTE_ALL or QUOTE_NONE")
+        raise ValueError("quoting must be QUOTE_MINIMAL, QUOTE_ALL or QUOTE_NONE")
     special = [options.get("delimiter", ","), options.get("quotechar", '"'), options.get("escapechar")]
     marks = [mark for mark in special if mark is not None]
     if len(set(marks)) < len(marks) or not {"\r", "\n"}.isdisjoint(marks):
-        raise ValueError("delimiter, quotechar and escapechar are different characters, and none ends a line")
+        raise ValueError("delimiter, quotechar and escapechar must be distinct, and must not be line breaks")
     if " " in special[1:] and options.get("skipinitialspace"):
         raise ValueError("skipinitialspace would skip the quotechar or escapechar")
     return options
@@ -216,7 +218,7 @@ class StringIO(io.StringIO):
         before = self.tell()
         if whence == 0 and pos > super().seek(0, 2):
             super().seek(before)
-            raise ValueError("the position is behind the end of the text")
+            raise ValueError("cannot seek past the end of the text")
         return super().seek(pos, whence)
 
     def truncate(self, pos: int | None = None, /) -> int:

@@ -86,7 +86,7 @@ def _known(encoding: str, errors: str) -> str:
     """Return the encoding's canonical name. Like Python, raises LookupError for an unsupported encoding or error handler."""
     if METER.semantics >= 4:
         if not isinstance(encoding, str) or not isinstance(errors, str):
-            raise TypeError("an encoding and its error handler are named by a str")
+            raise TypeError("the encoding and the error handler must be strings")
         charge_visited((len(encoding) + len(errors)) // _NAME_CHARACTERS_MAX)  # an error message quotes them
     name = encoding_of(encoding)
     if name is None:

@@ -28,7 +28,7 @@ class _TypedDictMeta(type):
 
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], total: bool = True) -> _TypedDictMeta:
         if bases != (dict,) and not all(isinstance(base, cls) or base is typing.Generic for base in bases):
-            raise TypeError("a TypedDict derives only from other TypedDicts and from Generic")
+            raise TypeError("a TypedDict can only derive from other TypedDicts and from Generic")
         return super().__new__(cls, name, bases, members)
 
     def __call__(cls, /, *arguments: Any, **named: Any) -> Any:

@@ -73,22 +73,22 @@ _NEW: Final = frozenset((date,))
 """The types that bundle format 1 does not support."""
 
 _INSTEAD: dict[Any, str] = {
-    tuple: "say of what: tuple[int, str] or tuple[T, ...]",
+    tuple: "specify the item types: tuple[int, str] or tuple[T, ...]",
     complex: "use two floats in a Record",
-    object: "say which type",
-    Any: "say which type",
+    object: "specify a concrete type",
+    Any: "specify a concrete type",
     time: "use timedelta",
     bytearray: "use bytes",
     abc.Callable: "store data, and name handlers through ctx",
-    list: "say of what: list[int]",
-    dict: "say of what: dict[str, int]",
-    Table: "say of what: Table[Row]",
-    OrderedSet: "say of what: OrderedSet[str]",
+    list: "specify the item type: list[int]",
+    dict: "specify the key and value types: dict[str, int]",
+    Table: "specify the row type: Table[Row]",
+    OrderedSet: "specify the item type: OrderedSet[str]",
     Record: "declare a class that derives from Record",
 }
 _INSTEAD_OF_NAMED: Final[dict[str, str]] = {
-    "set": "use OrderedSet[T]: a set has no order that is the same everywhere",
-    "frozenset": "use OrderedSet[T]: a set has no order that is the same everywhere",
+    "set": "use OrderedSet[T]: the order of a set differs between replicas",
+    "frozenset": "use OrderedSet[T]: the order of a set differs between replicas",
     "deque": "use list[T]",
     "Counter": "use dict[str, int], and get(name, 0) + 1 to count",
     "defaultdict": "use dict[K, V], and setdefault(key, ...) where a key may be new",
@@ -113,10 +113,10 @@ def state_type(
         (row,) = typing.get_args(resolved)
         row_type = _of(row, owner)
         if not isinstance(row_type, RecordType):
-            raise TypeError(f"{row_type.name}: the rows of a Table are Records")
+            raise TypeError(f"{row_type.name}: the rows of a Table must be Records")
         return _one(SentTableType, row_type) if sent and METER.semantics >= 3 else TableType(row_type, key, index)
     if key is not None or index:
-        raise TypeError("only a Table has a key or an index")
+        raise TypeError("only a Table can have a key or an index")
     return _of(resolved, owner, sent)
 
 
@@ -125,7 +125,7 @@ def told_of(error: Exception) -> tuple[str, str]:
     reason, known, instead = str(error).partition(" cannot be stored: ")
     if known:
         return f"{reason} cannot be stored", instead
-    return reason, "write `| None` behind the type" if "got NoneType" in reason else "use a type that state can hold"
+    return reason, "add `| None` to the type" if "got NoneType" in reason else "use a type that state can hold"
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +174,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     if origin in (list, List, abc.Sequence, abc.MutableSequence):
         return _one(ListType, _of(args[0], owner, sent))
     if origin in (dict, Dict, abc.Mapping, abc.MutableMapping):
-        key = as_key(_of(args[0], owner), "the keys of a dict are")
+        key = as_key(_of(args[0], owner), "the keys of a dict must be")
         return _one(DictType, key, _of(args[1], owner, sent))
     if origin is tuple and len(args) == 2 and args[1] is ...:
         item = _of(args[0], owner, sent)
@@ -190,7 +190,7 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     if origin in (typing.Union, types.UnionType):
         return _union(args, owner, sent)
     if origin is Table:
-        raise TypeError("a Table is a field of a document: it cannot be inside of something else")
+        raise TypeError("a Table must be declared directly as a field: it cannot be nested in another type")
     if origin is typing.Annotated:
         note_metadata(args[1:], owner)
         return _of(args[0], owner, sent)
@@ -200,14 +200,14 @@ def _generic(resolved: Any, owner: type, sent: bool) -> StateType:
     if instead is None and isinstance(kind, type) and METER.semantics >= 2:
         instead = "derive it from Record, or make it a frozen dataclass"
         if issubclass(kind, Record) or is_frozen(kind):
-            instead = "classes of the state are not generic: write one with these types"
+            instead = "generic classes are not supported: define a class with concrete types"
     raise TypeError(f"{_name(resolved)} cannot be stored{f': {instead}' if instead else ''}")
 
 
 def _union(args: tuple[Any, ...], owner: type, sent: bool) -> StateType:
     others = [arg for arg in args if arg is not types.NoneType]
     if len(others) != 1 or len(args) != 2:
-        raise TypeError(f"{' | '.join(map(_name, args))} cannot be stored: write one type, or one and None")
+        raise TypeError(f"{' | '.join(map(_name, args))} cannot be stored: use a single type, optionally with `| None`")
     return _one(OptionalType, _of(others[0], owner, sent))
 
 

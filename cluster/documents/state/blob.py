@@ -94,10 +94,10 @@ class BlobReference:
         _put(self, hash, size, media_type)
 
     def __setattr__(self, name: str, value: object) -> None:
-        raise AttributeError("a blob cannot change: make another")
+        raise AttributeError("a blob is immutable: create a new one")
 
     def __delattr__(self, name: str) -> None:
-        raise AttributeError("a blob cannot change: make another")
+        raise AttributeError("a blob is immutable: create a new one")
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, BlobReference):
@@ -148,7 +148,7 @@ class Blob(BlobReference):
         """The bytes. Raises ValueError for an uploaded file of more than 256 KiB, whose bytes no handler reads."""
         if self._data is None:
             raise ValueError(
-                f"a file of {self.size} bytes is beside the document: a handler sees its hash, size and media type"
+                f"cannot read a file of {self.size} bytes in a handler: only its hash, size and media type are available"
             )
         return self._data
 
@@ -325,7 +325,7 @@ def as_sent(blob: Blob) -> dict[str, Any]:
     """Return the JSON form of a blob as a parameter. Raises ValueError for a large file without an upload token."""
     if is_file(blob):
         if not blob._upload:
-            raise ValueError(f"file {blob.hash} stays with its document")
+            raise ValueError(f"file {blob.hash} cannot be sent to another document")
         return {"hash": blob.hash, "size": blob.size, "media_type": blob.media_type, "upload": blob._upload}
     return {"data": base64.b64encode(blob.data).decode("ascii"), "media_type": blob.media_type}
 

@@ -128,7 +128,7 @@ def renamed(names: Iterable[str]) -> str:
 def for_new_field(names: Iterable[str]) -> str:
     """Return the suggested fix for a new field that has no default, given its candidate old names."""
     was = renamed(names)
-    return f"write {was} if that was its name, or give it a default" if was else "give it a default"
+    return f"add {was} if it was renamed, or give it a default" if was else "give it a default"
 
 
 class Conversions:
@@ -188,7 +188,7 @@ class Conversions:
         count = len(old.items)
         moved = old.of is not tuple and new.of is not tuple and old.names != new.names[:count]
         if moved or not 0 <= len(new.items) - count <= len(new.defaults):
-            raise Unconvertible(f"it was {shown(old)} and is {shown(new)}")
+            raise Unconvertible(f"the type changed from {shown(old)} to {shown(new)}")
         parts = [self.find(one, other) for one, other in zip(old.items, new.items, strict=False)]
         return Conversion(
             lambda held: new.filled([part(item) for part, item in zip(parts, held, strict=True)], count),
@@ -215,11 +215,11 @@ class Conversions:
             source = source_of(old, new, name)
             if source not in old.fields:
                 if name not in new.defaults:
-                    known = "is new and has no default" if source == name else f"was no {source} before"
+                    known = "is new and has no default" if source == name else f"is renamed from {source}, which did not exist"
                     raise Unconvertible(f"{new.name}.{name} {known}", for_new_field(alike(kind, old.fields, new.fields)))
                 continue
             if source in sources.values():
-                raise Unconvertible(f"two fields of {new.name} were {source}")
+                raise Unconvertible(f"two fields of {new.name} are renamed from {source}")
             try:
                 parts[name] = self.find(old.fields[source], kind)
             except Unconvertible as error:
@@ -243,9 +243,9 @@ class Conversions:
         hooked = new.row.record in self._hooks
         if key is None:
             if old.key_field is not None:
-                raise Unconvertible("its rows have another key")
+                raise Unconvertible("the key of its rows changed")
         elif not hooked and source_of(old.row, new.row, key) != old.key_field:
-            raise Unconvertible("its rows have another key")
+            raise Unconvertible("the key of its rows changed")
 
         def convert(held: Any) -> Table[Any]:
             rows: dict[Any, Any] = {}
@@ -301,9 +301,9 @@ def _plain(old: StateType, new: StateType) -> Conversion:
     if before is not None and after is not None:
         gone = before.keys() - after.keys()
         if gone:
-            raise Unconvertible(f"{old.name} has lost {', '.join(sorted(repr(one[1]) for one in gone))}")
+            raise Unconvertible(f"{old.name} no longer has {', '.join(sorted(repr(one[1]) for one in gone))}")
         if why := renumbered(old, new):
-            raise Unconvertible(why, "put new members last, or write the value of each member")
+            raise Unconvertible(why, "add new members at the end, or give each member an explicit value")
         return Conversion(lambda value: after[_key(old, value)], readable=True)
     if before is not None and isinstance(new, StrType | IntType):
         if all(kind is (str if isinstance(new, StrType) else int) for kind, _ in before):
@@ -316,7 +316,7 @@ def _plain(old: StateType, new: StateType) -> Conversion:
         return READABLE
     elif (type(old), type(new)) in _CHANGED:
         return _CHANGED[type(old), type(new)]
-    raise Unconvertible(f"it was {old.name} and is {new.name}")
+    raise Unconvertible(f"the type changed from {old.name} to {new.name}")
 
 
 def shown(kind: StateType) -> str:
@@ -332,7 +332,7 @@ def members(kind: StateType) -> dict[tuple[type, Any], Any] | None:
     return {(type(value), value): member for value, member in kind.members.items()} if isinstance(kind, EnumType) else None
 
 
-def renumbered(old: StateType, new: StateType, text: str = "{!r} was {} and is {}") -> str:
+def renumbered(old: StateType, new: StateType, text: str = "{!r} changed from {} to {}") -> str:
     """Describe a stored value that would denote a different Enum member after the upgrade, or return "" if there is none.
 
     A member whose old name no longer exists counts as renamed, and so as the same member. `text` is the message template.

@@ -100,7 +100,7 @@ class WriteInReadHandler(RuntimeError):
     """A gate, policy, view or export tried to change the state."""
 
     def __init__(self) -> None:
-        super().__init__("gates, policies, views and exports may only read")
+        super().__init__("gates, policies, views and exports cannot modify the state")
 
 
 class StaleHandle(RuntimeError):

@@ -16,7 +16,7 @@ WINDOW_ROWS_MAX: Final = 1_000
 def check_option(name: str, value: object, fits: bool, form: str) -> None:
     """Raise a TypeError that shows the expected `form` unless the option is valid. Bundle format 1 is not checked."""
     if not fits and METER.semantics >= 2:
-        raise TypeError(f"{name}={getattr(value, '__name__', None) or repr(value)} does not fit: write {form}")
+        raise TypeError(f"{name}={getattr(value, '__name__', None) or repr(value)} is invalid: write {form}")
 
 
 class _Absent:
@@ -46,10 +46,12 @@ def latest(count: int, *, at_most: int | None = None) -> Window:
     at_most: the most rows that a viewer may request. Defaults to 1,000, or `count` if that is larger.
     """
     check_option("latest", count, type(count) is int, "the number of rows, such as latest(50)")
-    check_option("at_most", at_most, at_most is None or type(at_most) is int, "the most rows that a viewer may ask for")
+    check_option(
+        "at_most", at_most, at_most is None or type(at_most) is int, "the maximum number of rows that a viewer may request"
+    )
     most = max(count, WINDOW_ROWS_MAX) if at_most is None else at_most
     if not 1 <= count <= most:
-        raise ValueError("a window shows at least one row, and no more than at_most")
+        raise ValueError("the size of a window must be between 1 and at_most")
     return Window(count, most)
 
 
@@ -85,7 +87,7 @@ def default_in(value: Any) -> Any:
     if not isinstance(value, dataclasses.Field) or METER.semantics < 2:
         return value
     if not (value.init and value.repr and value.compare):
-        raise TypeError("dataclasses.field can only give a default here: write `= []`, or leave out its other options")
+        raise TypeError("dataclasses.field can only set a default here: write `= []`, or omit its other options")
     if value.default_factory is not dataclasses.MISSING:
         return value.default_factory()
     return ABSENT if value.default is dataclasses.MISSING else value.default

@@ -154,7 +154,7 @@ def frozen_type(cls: type, resolve: Callable[[Any, type], StateType]) -> FrozenT
 def _fill(found: FrozenType, name: str, field_type: StateType, default: Any) -> None:
     try:
         if not field_type.leaf:
-            raise TypeError(f"{field_type.name} can change: use tuple[T, ...], or derive {found.name} from Record")
+            raise TypeError(f"{field_type.name} is mutable: use tuple[T, ...], or derive {found.name} from Record")
         if default is not ABSENT:
             with uncounted():
                 field_type.check(default)
@@ -171,20 +171,20 @@ def _check_class(cls: type) -> None:
         frozen, compared = bool(config.frozen), bool(config.eq)
         odd = [name for name, usual in _STRUCT_OPTIONS.items() if getattr(config, name, usual) != usual]
         if odd:
-            raise TypeError(f"{cls.__name__} has the option {odd[0]}, which changes what is sent: leave it out")
+            raise TypeError(f"{cls.__name__} has the option {odd[0]}, which changes its wire format: remove the option")
     else:
         options = cls.__dataclass_params__  # type: ignore[attr-defined]
         frozen, compared = bool(options.frozen), bool(options.eq)
     if not frozen:
-        raise TypeError(f"{cls.__name__} can change: declare it frozen=True, or derive it from Record")
+        raise TypeError(f"{cls.__name__} is mutable: declare it frozen=True, or derive it from Record")
     if not compared and METER.semantics >= 2:  # object identity differs between replicas
-        raise TypeError(f"{cls.__name__} has eq=False: leave it out, so that values are compared by their fields")
+        raise TypeError(f"{cls.__name__} has eq=False: remove it, so that values are compared by their fields")
     for base in cls.__mro__[:-1]:
         if base.__module__ == msgspec.Struct.__module__:
             continue
         for name in sorted(_MADE_BY_US & vars(base).keys()):
             if is_written(vars(base)[name]):
-                raise TypeError(f"{cls.__name__} has an {name} of its own, which would not run: derive it from Record")
+                raise TypeError(f"{cls.__name__} defines {name}, which would never be called: derive it from Record")
 
 
 def is_written(function: Any) -> bool:
@@ -198,6 +198,6 @@ def _declared(cls: type) -> Iterable[tuple[str, Any]]:
     for field in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else msgspec.structs.fields(cls):
         factory = field.default_factory
         if factory is not dataclasses.MISSING and factory is not msgspec.NODEFAULT:
-            raise TypeError(f"{cls.__name__}.{field.name}: a default_factory would not run: give a value")
+            raise TypeError(f"{cls.__name__}.{field.name}: a default_factory would never be called: use a default value")
         default = field.default
         yield field.name, ABSENT if default is dataclasses.MISSING or default is msgspec.NODEFAULT else default

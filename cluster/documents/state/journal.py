@@ -221,7 +221,7 @@ class Journal:
         if self.read_only:
             raise WriteInReadHandler
         if not self.active:
-            raise StaleHandle("state can only be changed while a command runs")
+            raise StaleHandle("the state can only be changed while a command is running")
 
     def charge_for(self, amount: int) -> None:
         """Charge for this amount of work before it is done."""

@@ -217,7 +217,7 @@ class List(Node, MutableSequence[T]):
         self._assign(self._items[::-1])
 
     def sort(self, *, key: Callable[[T], Any] | None = None, reverse: bool = False) -> None:
-        """Sort in place, stably. Raises ValueError when `key` changes the list meanwhile."""
+        """Sort in place, stably. Raises ValueError if `key` modifies the list."""
         before = list(self._items)
         self._charge(len(before) * len(before).bit_length())
         copied = self[:]

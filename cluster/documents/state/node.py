@@ -134,13 +134,13 @@ class Node:
 
 
 def _refuse_stale(node: Node) -> NoReturn:
-    raise StaleHandle(f"this {type(node).__name__} was taken in an earlier command; reach it from self again")
+    raise StaleHandle(f"this {type(node).__name__} was read in an earlier command; read it from self again")
 
 
 def _refuse_stored(node: Node) -> NoReturn:
     raise StaleHandle(
-        f"this {type(node).__name__} was copied when it was stored, so a change of it would be lost: change it before, or "
-        "change the stored one, which `put`, `append` and `setdefault` return"
+        f"this {type(node).__name__} was copied when it was stored, so this change would be lost: change it before "
+        "storing it, or change the stored copy, which `put`, `append` and `setdefault` return"
     )
 
 
@@ -167,8 +167,8 @@ def check_stored() -> None:
     for value, then, _ in METER.stored.values():
         if value != then:
             raise StaleHandle(
-                f"a {type(value).__name__} was changed after it was stored, and the state has a copy: change it before, or "
-                "change the stored one"
+                f"a {type(value).__name__} was changed after it was stored, but the state holds a copy: change it before "
+                "storing it, or change the stored copy"
             )
 
 

@@ -51,19 +51,19 @@ PUT: Final = "put"
 def check_operations(patch: object, *, puts: bool = False, most: int = OPERATIONS_MAX) -> None:
     """Raise ValueError unless `patch` is a well-formed list of operations, regardless of state. `puts` allows `PUT`."""
     if not isinstance(patch, list):
-        raise ValueError("a patch is a list of operations")
+        raise ValueError("a patch must be a list of operations")
     if len(patch) > most:
-        raise ValueError(f"a patch has at most {most} operations, not {len(patch)}")
+        raise ValueError(f"a patch can have at most {most} operations, got {len(patch)}")
     for place, operation in enumerate(patch):
         if not isinstance(operation, dict) or not isinstance(operation.get("op"), str):
-            raise ValueError(f"operation {place} is no object with `op` and `path`")
+            raise ValueError(f"operation {place} must be an object with `op` and `path`")
         wanted = _MEMBERS.get("replace" if puts and operation["op"] == PUT else operation["op"])
         if wanted is None:
             raise ValueError(f"operation {place}: {operation['op']!r} is none of {', '.join(_MEMBERS)}")
         if operation.keys() != wanted:
-            raise ValueError(f"operation {place}: {operation['op']} has the members {', '.join(sorted(wanted))}")
+            raise ValueError(f"operation {place}: {operation['op']} must have exactly the members {', '.join(sorted(wanted))}")
         if not isinstance(operation["path"], str) or not operation["path"].startswith("/"):
-            raise ValueError(f"operation {place}: a path begins with /")
+            raise ValueError(f"operation {place}: the path must start with /")
 
 
 def write_scalars(root: StateRoot, patch: Patch) -> bool:
@@ -107,7 +107,7 @@ def write_operations(root: StateRoot, patch: Patch) -> None:
 
 
 def _misfit(place: int, operation: dict[str, Any], error: Exception) -> ValueError:
-    what = f"there is no {error}" if isinstance(error, KeyError) else str(error)
+    what = f"{error} does not exist" if isinstance(error, KeyError) else str(error)
     return ValueError(f"operation {place} ({operation['op']} {operation['path']}): {what}")
 
 
@@ -124,7 +124,7 @@ def _write(root: StateRoot, steps: list[str], operation: dict[str, Any]) -> None
     elif name == "splice":
         text = _inside(holder, step)
         if not isinstance(text, Text):
-            raise TypeError("only a Text is spliced")
+            raise TypeError("only a Text can be spliced")
         text.splice(operation["at"], operation["delete"], operation["insert"])
     elif name == "remove":
         _remove(holder, step)
@@ -154,7 +154,7 @@ def _inside(holder: Any, step: str) -> Any:
         return holder[_index(step, len(holder))]
     if isinstance(holder, OrderedSet):
         return list(holder)[_index(step, len(holder))]
-    raise TypeError("the path leads into a value: replace the whole of it")
+    raise TypeError("the path points inside a value that can only be replaced as a whole")
 
 
 def _type_at(holder: Any, step: str) -> StateType:
@@ -169,7 +169,7 @@ def _type_at(holder: Any, step: str) -> StateType:
         return holder._type.value
     if isinstance(holder, List | OrderedSet) and holder._type is not None:
         return holder._type.item
-    raise TypeError("the path leads into a value: replace the whole of it")
+    raise TypeError("the path points inside a value that can only be replaced as a whole")
 
 
 def _field_of(record: Record, name: str) -> StateType:
@@ -183,7 +183,7 @@ def _row_name(table: Table[Any], step: str) -> Any:
     if table._key_field is not None:
         return table._type.name_type.from_wire_key(step)
     if len(step) != ROW_ID_DIGITS or not HEXADECIMAL.issuperset(step):
-        raise ValueError(f"a row id has {ROW_ID_DIGITS} hexadecimal digits")
+        raise ValueError(f"a row id must have {ROW_ID_DIGITS} hexadecimal digits")
     return int(step, 16)
 
 
@@ -191,7 +191,7 @@ def _index(step: str, size: int) -> int:
     if not step.isascii() or not step.isdigit() or (len(step) > 1 and step[0] == "0"):
         raise ValueError(f"{step!r} is no index")
     if int(step) >= size:
-        raise IndexError(f"index {step} is outside the array of {size}")
+        raise IndexError(f"index {step} is out of range for an array of length {size}")
     return int(step)
 
 
@@ -202,7 +202,7 @@ def _test(holder: Any, step: str, value: Any) -> None:
     """Apply `test`. The error omits the actual value, because more users may be able to read the error than the state."""
     found = _type_at(holder, step).to_json(_inside(holder, step))
     if not (_equal if METER.semantics >= 2 else same)(found, value):
-        raise ValueError("the test fails: another value is there")
+        raise ValueError("the test failed: the current value is different")
 
 
 def _equal(one: Any, other: Any) -> bool:
@@ -235,9 +235,9 @@ def _insert(holder: List[Any] | OrderedSet[Any], step: str, value: Any) -> None:
     if isinstance(holder, List):
         holder.insert(at, item)
     elif at != size:
-        raise ValueError(f"an OrderedSet takes new values at its end: /{END}")
+        raise ValueError(f"values can only be added at the end of an OrderedSet: use /{END}")
     elif item in holder:
-        raise ValueError("the OrderedSet has this value already")
+        raise ValueError("the OrderedSet already contains this value")
     else:
         holder.add(item)
 
@@ -251,7 +251,7 @@ def _put(holder: Any, step: str, value: Any, *, new: bool | None) -> None:
         _put_row(holder, step, value, new=new)
         return
     if isinstance(holder, OrderedSet):
-        raise TypeError("a value of an OrderedSet is removed and added, not replaced")
+        raise TypeError("cannot replace a value of an OrderedSet: remove it and add the new one")
     wanted = _type_at(holder, step)
     present = None if new is not False and isinstance(holder, Dict) else _present(holder, step)
     if isinstance(present, Table):
@@ -288,7 +288,7 @@ def _put_row(table: Table[Any], step: str, value: Any, *, new: bool | None) -> N
     if new is None:
         new = name not in table
     elif new is (name in table):
-        raise ValueError("there is such a row already" if new else "there is no such row")
+        raise ValueError("the row already exists" if new else "the row does not exist")
     if table._key_field is not None:
         table.put(row)
     elif new:
@@ -311,7 +311,7 @@ def _with_id(table: Table[Any], name: int, put: Callable[[], object]) -> None:
 def _refill(table: Table[Any], value: Any) -> None:
     """Replace all rows."""
     if not isinstance(value, dict):
-        raise TypeError("a Table is an object from row name to row")
+        raise TypeError("a Table must be given as an object that maps row names to rows")
     if len(table):
         table.clear()
     for name, row in value.items():

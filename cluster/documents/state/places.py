@@ -291,7 +291,7 @@ def settle(journal: Journal) -> None:
 def _stored_twice(shared: Shared, paths: list[Path]) -> StoredTwice:
     name, places = type(shared.value).__name__, " and at ".join(".".join(map(str, path)) for path in paths[:2])
     error = StoredTwice(
-        f"when the handler ended, one {name} was at {places}. In Python a change of one would change the other, and here they "
-        f"would be two: keep its key or position in one of the places, or store a copy there: copy.deepcopy(...)"
+        f"the handler left the same {name} at {places}, but the state cannot hold one object in two places: "
+        f"store its key or position in one of them, or store a copy made with copy.deepcopy(...)"
     )
     return error.with_traceback(shared.traceback)

@@ -361,7 +361,7 @@ class RecordType(MembersType):
     def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
         """Return the constructor arguments in declaration order, with defaults applied. Raises TypeError as a call would."""
         if len(args) > len(self.fields):
-            raise TypeError(f"{self.name} has {len(self.fields)} fields, {len(args)} were given")
+            raise TypeError(f"{self.name} has {len(self.fields)} fields, but {len(args)} arguments were given")
         given = dict(zip(self.fields, args, strict=False)) if args else {}
         for name, value in kwargs.items():
             if name not in self.fields:

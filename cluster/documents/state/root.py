@@ -57,9 +57,9 @@ def field_spec(name: str, annotation: Any, value: Any = ABSENT, *, owner: type) 
         if options.default is not ABSENT:
             found.check(options.default)
         if options.window is not None and not isinstance(found, TableType):
-            raise TypeError("only a Table has a window")
+            raise TypeError("only a Table can have a window")
         if options.add is not None and found is not TALLY:
-            raise TypeError("only a Tally can be added to")
+            raise TypeError("only a Tally can have an `add` policy")
     except (TypeError, ValueError) as error:
         raise located(error, name) from None
     starts_empty = options.default is ABSENT and hasattr(found, "empty")
@@ -227,7 +227,7 @@ class StateRoot(Node):
         except (msgspec.DecodeError, RecursionError) as error:
             raise ValueError(f"not a dump: {error}") from None
         if type(plains) is not dict:
-            raise ValueError("not a dump: no map of fields")
+            raise ValueError("not a dump: expected a map of fields")
         if sources is None:
             unknown = [name for name in plains if name not in self._specs]
             if unknown:

@@ -337,7 +337,7 @@ class DatetimeType(KeyType):
             raise ValueError("the datetime has no time zone: use ctx.now or tzinfo=UTC")
         finer = value.microsecond % 1000
         if finer and METER.semantics < 2:
-            raise ValueError("moments are whole milliseconds: round the microseconds away")
+            raise ValueError("a datetime must be in whole milliseconds: round off the microseconds")
         if value.tzinfo is UTC and type(value) is datetime and not value.fold and not finer:
             return value
         try:
@@ -554,7 +554,7 @@ class EnumType(KeyType):
             if isinstance(value, str):
                 check_encodable(value)
             elif not -JSON_INT_MAX <= value <= JSON_INT_MAX:
-                raise TypeError(f"the values of {of.__name__} must be within 2**53 - 1 either way")
+                raise TypeError(f"the values of {of.__name__} must have a magnitude of at most 2**53 - 1")
 
     def admit(self, value: Any, depth: int = 0) -> enum.Enum:
         if not isinstance(value, self.of):

@@ -24,7 +24,7 @@ T = TypeVar("T")
 def refuse_builtin_set(values: object) -> None:
     """Raise TypeError for a built-in set, whose order differs between processes."""
     if isinstance(values, set | frozenset):
-        raise TypeError("a set has no order that is the same everywhere: use OrderedSet, a list or sorted(...)")
+        raise TypeError("the order of a set differs between replicas: use OrderedSet, a list or sorted(...)")
 
 
 def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
@@ -214,7 +214,9 @@ class OrderedSetType(StateType):
     def __init__(self, item: StateType) -> None:
         super().__init__(f"OrderedSet[{item.name}]")
         if not item.leaf or not (item.exact or METER.semantics >= 2):
-            raise TypeError(f"{self.name}: the values of a set cannot change: use tuple[T, ...] instead of a list, or a Table")
+            raise TypeError(
+                f"{self.name}: the values of a set must be immutable: use tuple[T, ...] instead of a list, or a Table"
+            )
         self.item = item
 
     def admit(self, value: Any, depth: int = 0) -> OrderedSet[Any]:

@@ -119,13 +119,17 @@ def _number(kind: StateType | None, value: float) -> int | float | str:
         raise ValueError("expected a finite number of at most 1.8e308")
     if isinstance(kind, IntType | TallyType):
         if abs(value) > JSON_INT_MAX:
-            raise ValueError('an integer beyond 2**53 - 1 is sent as text, such as "9007199254740993": many programs round it')
+            raise ValueError(
+                'an integer beyond 2**53 - 1 must be sent as a string, such as "9007199254740993", to avoid rounding'
+            )
         if value.is_integer():
             return int(value)
     if isinstance(kind, DecimalType):
         number = Decimal(repr(value))
         if len(number.as_tuple().digits) > FLOAT_DIGITS:
-            raise ValueError(f'a decimal of more than {FLOAT_DIGITS} digits is sent as text, such as "0.3": programs round it')
+            raise ValueError(
+                f'a decimal of more than {FLOAT_DIGITS} digits must be sent as a string, such as "0.3", to avoid rounding'
+            )
         return str(number)
     return value
 
@@ -134,7 +138,7 @@ def _text(value: str) -> str:
     try:
         value.encode("utf-8")
     except UnicodeEncodeError as error:
-        raise ValueError(f"the text has half a character, a lone surrogate, at {error.start}") from None
+        raise ValueError(f"the string contains a lone surrogate at offset {error.start}") from None
     return value
 
 
@@ -146,7 +150,7 @@ def _base64(value: str) -> str:
     try:
         data = base64.b64decode(digits + "=" * (-len(digits) % 4), validate=True)
     except (binascii.Error, ValueError):
-        raise ValueError("expected base64, and the text is none") from None
+        raise ValueError("the string is not valid base64") from None
     return base64.b64encode(data).decode("ascii")
 
 
@@ -156,7 +160,7 @@ def _moment(value: str) -> str:
     if match is None:
         raise ValueError(f"expected a time as in RFC 3339, such as 2026-01-31T12:00:00Z, got {value[:40]!r}")
     if match[1] is None:
-        raise ValueError("the time has no zone: end it with Z for UTC, or with an offset such as +01:00")
+        raise ValueError("the time has no time zone: end it with Z for UTC, or with an offset such as +01:00")
     moment = datetime.fromisoformat(text[: match.start(1)].rstrip() + match[1])
     spelt: str = _DATETIME.plain_to_json(_DATETIME.to_plain(moment))
     return spelt

@@ -108,7 +108,7 @@ class Table(Keyed, Generic[R]):
         for row in rows:
             yield hand_out(row, lifetime)
             if len(items) != size:
-                raise RuntimeError("the table got or lost rows while it was looped over: loop over list(table)")
+                raise RuntimeError("the table changed size during iteration: iterate over list(table)")
 
     def __contains__(self, name: object) -> bool:
         self._check_live()
@@ -267,7 +267,7 @@ class Table(Keyed, Generic[R]):
             kind = self._type.row.fields[name]
             unlike = isinstance(kind, EnumType) and not issubclass(kind.of, str | int) and type(equals[name]) in (str, int)
             if unlike and METER.semantics >= 2:
-                raise TypeError(f"{name} is a {kind.name}, and equals none of its values: name the member")
+                raise TypeError(f"{name} is a {kind.name} and never equals a raw value: pass the enum member")
 
     def _matching(self, equals: dict[str, Any]) -> list[Any]:
         """Return the matching rows in insertion order, without creating handles."""
@@ -363,7 +363,7 @@ class Table(Keyed, Generic[R]):
             return found
         key = self._key_field
         if key is None:
-            raise TypeError("rows of a table without a key get their names from put(row)")
+            raise TypeError("setdefault requires a table with a key: use put(row)")
         if getattr(row, key, name) != name:
             raise ValueError(f"the row is named {getattr(row, key)!r} by its {key}, not {name!r}")
         return self.put(row)
@@ -388,7 +388,7 @@ class Table(Keyed, Generic[R]):
 
     def _draw_id(self, journal: Journal | None) -> int:
         if journal is None or journal.new_id is None:
-            raise StaleHandle("rows can only be put into the table of a document, while a command runs")
+            raise StaleHandle("rows without a key can only be put into a document's table, while a command is running")
         drawn, draws = journal.new_id(), 1
         while drawn in self._items:
             assert draws < ID_DRAWS_MAX, "the source of row ids repeats itself"
@@ -419,11 +419,11 @@ class Table(Keyed, Generic[R]):
             self._indexes.delete(name, present, journal)
 
     def __setitem__(self, name: Any, row: R) -> None:
-        raise TypeError("rows are not assigned: put(row) takes their key, or gives them an id")
+        raise TypeError("a Table does not support item assignment: use put(row)")
 
     def __delitem__(self, name: Any) -> None:
         if METER.semantics < 2:
-            raise TypeError("rows are removed by `remove`")
+            raise TypeError("a Table does not support `del`: use `remove`")
         self.remove(name)
 
     def discard(self, row: Any) -> bool:
@@ -470,7 +470,7 @@ class Table(Keyed, Generic[R]):
 
     def _clone(self, depth: int = 0) -> Node:
         if METER.semantics >= 3:
-            raise TypeError("a Table cannot be copied, so a record with one is no default and no result: give it a list")
+            raise TypeError("a Table cannot be copied, so a record that has one cannot be a default or a result: use a list")
         return super()._clone(depth)
 
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:
@@ -561,7 +561,7 @@ class TableType(StateType):
             found = row.fields.get(key_field)
             if found is None:
                 raise TypeError(f"{self.name}: the key {key_field!r} is not declared")
-            self.name_type = as_key(found, f"{self.name}: the key {key_field!r} is one of")
+            self.name_type = as_key(found, f"{self.name}: the key {key_field!r} must be one of")
 
     def admit(self, value: Any, depth: int = 0) -> Table[Any]:
         """Accept an empty table, or the rows of a keyed table. Only `put` assigns row ids."""
@@ -612,7 +612,7 @@ class TableType(StateType):
             raise expected(self.name, plain)
         rows = {self.name_type.from_plain(name): self.row.from_plain(row) for name, row in plain.items()}
         if self.key_field is not None and any(row.__dict__[self.key_field] != name for name, row in rows.items()):
-            raise ValueError(f"{self.name}: a row is under another key than its own")
+            raise ValueError(f"{self.name}: a row is stored under the wrong key")
         return Table(self, rows)
 
     def plain_to_json(self, plain: Any) -> dict[str, Any]:
@@ -656,7 +656,7 @@ class ViewedTableType(SentTableType):
 
     def admit(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
         if isinstance(value, Table) and value._type.hides_key(viewing=True):
-            raise TypeError(f"the rows are named by {value._key_field}, which is not public: return a list[{self.value.name}]")
+            raise TypeError(f"the table's key {value._key_field} is not public: return a list[{self.value.name}]")
         return super().admit(value, depth)
 
 

@@ -146,7 +146,7 @@ class Text(Node):
         journal = self._writing()
         own = [(at, delete, insert) for at, delete, insert in affordable_list(splices)]
         if journal is None:
-            raise StaleHandle("only a text in a document has earlier positions")
+            raise StaleHandle("edit requires a Text that is stored in a document")
         later, length = self._later(base, journal)
         if not later and METER.semantics >= 4:  # otherwise the charge per pair covers the splices
             charge(PAIR_CHARGE * len(own))
@@ -182,7 +182,7 @@ class Text(Node):
         if type(base) is not int:
             raise expected("a document index", base)
         if base > journal.index:
-            raise ValueError(f"the edit is of index {base}, the document is at {journal.index}")
+            raise ValueError(f"the edit's base {base} is ahead of the document's index {journal.index}")
         if base < self._floor:
             raise StaleEdit(self._content(), journal.index)
         later: list[Splice] = []
@@ -199,7 +199,7 @@ class Text(Node):
     @staticmethod
     def _check_range(at: int, delete: int, length: int) -> None:
         if at < 0 or delete < 0 or at + delete > length:
-            raise IndexError(f"a splice of {delete} at {at} is outside the text of length {length}")
+            raise IndexError(f"a splice of {delete} at {at} is out of range for a text of length {length}")
 
     def _write(self, at: int, delete: int, insert: str, journal: Journal | None, edit: int | None = None) -> None:
         if not delete and not insert:

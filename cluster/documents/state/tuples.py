@@ -28,7 +28,9 @@ def check_items(name: str, items: Iterable[StateType], *, sent: bool = False) ->
     """
     for item in items:
         if not (item.leaf or (sent and item.flat)):
-            raise TypeError(f"{name}: {item.name} can change: use tuple[T, ...] instead of a list, or make the whole a Record")
+            raise TypeError(
+                f"{name}: {item.name} is mutable: use tuple[T, ...] instead of a list, or replace the tuple with a Record"
+            )
 
 
 class _ArrayType(KeyType):

@@ -19,7 +19,9 @@ from cluster.documents.state.node import Node, check_depth
 
 Schema = dict[str, Any]
 
-KEYS: Final = "str, int, Decimal, date, datetime, timedelta, UUID, Principal, an Enum, a Literal of texts, or a tuple of these"
+KEYS: Final = (
+    "str, int, Decimal, date, datetime, timedelta, UUID, Principal, an Enum, a Literal of strings, or a tuple of these"
+)
 """The supported key types, for error messages."""
 _NEW_KEYS: Final = ("Decimal", "UUID", "datetime", "timedelta")
 """The key types that bundle format 1 does not support."""
@@ -29,7 +31,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 _INSTEAD: Final = {
     ("Principal", "str"): "write Principal.parse(text)",
-    ("int", "float"): "write round(number), or divide by //",
+    ("int", "float"): "write round(number), or divide with //",
     ("int", "bool"): "write int(flag), or declare a bool",
     ("Decimal", "float"): "write Decimal(str(number))",
     ("Decimal", "str"): "write Decimal(text)",
@@ -44,14 +46,14 @@ def expected(what: str, value: object, instead: str = "") -> TypeError:
     """Return the error for a value of the wrong type. `instead` suggests how the author can fix it."""
     given = type(value).__name__
     if given == what and METER.semantics >= 2:
-        given = "one of the old version, which had other fields: make a new one"
+        given = "the old version of the class, which had different fields: create a new instance"
     if not (METER.runs and METER.semantics >= 2):  # clients and bundle format 1 get the original message
         return TypeError(f"expected {what}, got {given}")
     instead = instead or _INSTEAD.get((what, given), "")
     if what.startswith("list[") and isinstance(value, Iterable) and not isinstance(value, str | bytes):
         instead = "write list(items)"
     if not instead and any(base.__name__ == what for base in type(value).__mro__[1:]):
-        instead = f"a field holds no subclasses, so put what {given} has into {what}"
+        instead = f"a field cannot hold a subclass, so move the fields of {given} into {what}"
     return TypeError(f"expected {what}, got {given}{instead and f': {instead}'}")
 
 

@@ -243,7 +243,7 @@ def test_a_check_cannot_write() -> None:
         def resets(self, counter: Counter) -> None:
             counter.total = 0
 
-    assert "state can only be changed while a command runs" in broken(Writes)
+    assert "state can only be changed while" in broken(Writes)
 
 
 def test_actors_may_leave_and_come_back() -> None:

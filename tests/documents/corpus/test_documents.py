@@ -266,7 +266,7 @@ def test_names_of_types_may_be_made_with_typing(stage: Callable[..., Any], first
 @pytest.mark.parametrize(
     ("alias", "told"),
     [
-        ("Union[int, str]", "int | str cannot be stored; write one type, or one and None"),
+        ("Union[int, str]", "int | str cannot be stored; use a single type, optionally with `| None`"),
         ("Optional[set]", "set cannot be stored; use OrderedSet"),
         ("Callable[[int], str]", "Callable[[int], str] cannot be stored; store data"),
     ],
@@ -616,7 +616,7 @@ def test_a_result_may_have_lists_in_tuples_because_nobody_keeps_it(stage: Callab
 def test_other_tuples_hold_only_what_cannot_change_and_hides_nothing(
     stage: Callable[..., Any], parameter: str, result: str
 ) -> None:
-    with pytest.raises(InvalidBundle, match=r"can change: use tuple\[T, \.\.\.\]"):
+    with pytest.raises(InvalidBundle, match=r"is mutable: use tuple\[T, \.\.\.\]"):
         stage(SENT.format(parameter=parameter, result=result))
 
 
@@ -654,5 +654,5 @@ def test_a_registry_cannot_change_after_its_module_was_loaded(stage: Callable[..
             return [*AWARDS, *TITLES, *sorted(SEEN)]
     """)
     for which in range(4):
-        assert "this is a constant" in awards.run("change", which=which).error
+        assert "cannot modify a constant" in awards.run("change", which=which).error
     assert awards.answer("all") == ["first", "none", "first", "first", "none"]

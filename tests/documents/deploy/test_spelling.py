@@ -46,7 +46,7 @@ def test_the_names_of_the_author_stay_in_findings_about_versions() -> None:
     with pytest.raises(InvalidBundle) as refused:
         check_successor([old], new, clients=old)
     assert "message Blob is gone" in refused.value.message
-    assert "field Text: it was table(Table) and is decimal;" in refused.value.message
+    assert "field Text: the type changed from table(Table) to decimal;" in refused.value.message
 
 
 def test_the_names_of_the_author_stay_in_findings_about_a_manifest() -> None:

@@ -78,13 +78,13 @@ def test_these_changes_need_nothing(old: str, new: str) -> None:
 
 
 HOOKED = [
-    ("a: int = 0", "a: str = ''", "field a: it was int and is str", 15),
-    ("a: int | None = None", "a: int = 0", "field a: it was int | None and is int", 15),
+    ("a: int = 0", "a: str = ''", "field a: the type changed from int to str", 15),
+    ("a: int | None = None", "a: int = 0", "field a: the type changed from int | None to int", 15),
     ("a: int = 0", "a: int = 0\nb: str", "field b is new and has no default", 16),
     ("a: int = 0", "b: str = field.private(was='c')", "field b was no c before", 15),
-    ("a: list[int]", "a: list[str]", "field a: it was int and is str", 15),
-    ("a: Table[Bid]", "a: Table[Bid] = field.private(key='who')", "field a: its rows have another key", 15),
-    ("a: Literal['x', 'y'] = 'x'", "a: Literal['x'] = 'x'", "has lost", 15),
+    ("a: list[int]", "a: list[str]", "field a: the type changed from int to str", 15),
+    ("a: Table[Bid]", "a: Table[Bid] = field.private(key='who')", "field a: the key of its rows changed", 15),
+    ("a: Literal['x', 'y'] = 'x'", "a: Literal['x'] = 'x'", "no longer has", 15),
     ("a: int = 0", "b: int = field.private(0, was='a')\nc: int = field.private(0, was='a')", "two fields were a", 16),
 ]
 
@@ -105,7 +105,7 @@ def test_these_changes_need_a_hook(old: str, new: str, told: str, line: int) -> 
 @pytest.mark.parametrize(
     ("record", "told"),
     [
-        ("    who: str\n    cents: str = ''\n", "Bid.cents: it was int and is str"),
+        ("    who: str\n    cents: str = ''\n", "Bid.cents: the type changed from int to str"),
         ("    who: str\n    cents: int = 0\n    more: int\n", "Bid.more is new and has no default"),
     ],
 )
@@ -144,7 +144,7 @@ def test_an_enum_may_gain_members_and_not_lose_one() -> None:
     more, fewer = HEAD.replace('"blue"\n', '"blue"\n    GREEN = "green"\n'), HEAD.replace('    BLUE = "blue"\n', "")
     before = program("a: Colour = Colour.RED")
     check_successor([before], program("a: Colour = Colour.RED", 2, more))
-    assert "has lost 'blue'" in refusal(before, program("a: Colour = Colour.RED", 2, fewer))
+    assert "no longer has 'blue'" in refusal(before, program("a: Colour = Colour.RED", 2, fewer))
 
 
 @pytest.mark.parametrize("field", ["a: list[Cell]", "a: dict[Cell, int]", "a: Cell | None = None"])
@@ -191,7 +191,7 @@ IN_THE_MIDDLE = PHASES.replace("    DONE", "    PAUSED = auto()\n    DONE")
 def test_a_stored_value_stays_the_same_member_of_its_enum(field: str) -> None:
     before = program(field, head=PHASES)
     message = refusal(before, program(field, 2, IN_THE_MIDDLE))
-    assert "2 was Phase.DONE and is Phase.PAUSED; put new members last, or write the value of each member, or" in message
+    assert "2 changed from Phase.DONE to Phase.PAUSED; add new members at the end" in message
     assert message.startswith(f"note.py:{IN_THE_MIDDLE.count(chr(10)) + 3}: upgrade: field a: "), message
     for allowed in (
         PHASES.replace("DONE = auto()", "DONE = auto()\n    PAUSED = auto()"),
@@ -272,7 +272,7 @@ def test_a_field_that_may_be_renamed_is_named_with_what_to_write() -> None:
 def test_a_new_field_without_a_default_may_be_an_old_one(body: str, head: str) -> None:
     before = body.replace("title", "name")
     said = refusal(program(before), program(body, 2, head))
-    assert ('write was="name" if that was its name' in said) or ('write was="who" if that was its name' in said), said
+    assert ('add was="name" if it was renamed' in said) or ('add was="who" if it was renamed' in said), said
 
 
 def test_names_that_clients_read_and_that_end_are_told() -> None:

@@ -204,9 +204,9 @@ def test_hashing_is_paid_for(stage: Staged) -> None:
     [
         (
             "pictures: dict[Blob, str] = field.public()",
-            "an Enum, a Literal of texts, or a tuple of these, not Blob",
+            "an Enum, a Literal of strings, or a tuple of these, not Blob",
         ),
-        ("rows: Table[Row] = field.public(key='picture')", "the key 'picture' is one of str, int, Decimal, date"),
+        ("rows: Table[Row] = field.public(key='picture')", "the key 'picture' must be one of str, int, Decimal, date"),
         ("shown: Presence[Row] = field.public()", "Row has a blob, and what connections show is kept nowhere"),
         (
             "@read.view\n    def like(self, picture: Blob) -> int:\n        return 1",

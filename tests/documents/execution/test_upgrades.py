@@ -186,7 +186,7 @@ def test_a_change_without_a_hook_fails_the_document_and_says_why() -> None:
     new = program('class Note(Document, version=2):\n    gate = anyone\n    stars: str = field.public("")\n')
     instance, outcome = upgraded(old, new, filled(old))
     assert instance is None
-    assert "field stars: it was int and is str" in outcome.error
+    assert "field stars: the type changed from int to str" in outcome.error
 
 
 ROWS = """
@@ -522,7 +522,7 @@ def test_a_hook_is_told_why_an_old_record_does_not_fit() -> None:
     source = NEW_BOOK.replace("except TypeError", "except KeyError")
     old = program(OLD_BOOK)
     _, outcome = upgraded(old, program(source), filled(old))
-    assert "expected Trader, got one of the old version, which had other fields: make a new one" in outcome.error
+    assert "expected Trader, got the old version of the class" in outcome.error
 
 
 PHASES = """

@@ -13,7 +13,14 @@ from tests.seeds import first_seed, share
 
 NOW_MS = 1_700_000_000_000
 ANN = Principal("ann", "acme")
-REASONS = ("would be lost", "cannot wait", "StoredTwice", "the state has a copy")
+REASONS = (
+    "would be lost",
+    "cannot wait",
+    "StoredTwice",
+    "cannot be kept across an await",
+    "the state has a copy",
+    "the state holds a copy",
+)
 FLOWS = 12
 
 

@@ -199,7 +199,7 @@ def test_formats_of_dates_are_short(handler: Handler) -> None:
     """A node keeps what it has understood of them."""
     outcome = handler("datetime.strptime('x', 'x' * 257)", top="from datetime import datetime")
     assert outcome.code is Code.FAILED
-    assert outcome.error.endswith("TypeError: the format of a date has at most 256 characters")
+    assert outcome.error.endswith("TypeError: a date format can have at most 256 characters")
 
 
 TREE = """

@@ -96,80 +96,90 @@ LATER = "answer = await ..."
 @pytest.mark.parametrize(
     ("body", "line", "text"),
     [
-        ("await ctx.ask(BOB, 1)", 1, "the answer has no type; name it behind the request: `ctx.ask(who, request, str, ...)`"),
+        (
+            "await ctx.ask(BOB, 1)",
+            1,
+            "the answer has no type; pass the type after the request: `ctx.ask(who, request, str, ...)`",
+        ),
         (
             "x = len(self.jobs) + await ctx.ask(BOB, 1, int)",
             1,
-            f"something else in this statement runs before or beside what it waits for; give it a line of its own: `{LATER}`",
+            "the await must be the only one in this statement, and must be evaluated first; "
+            f"move the await to a separate statement: `{LATER}`",
         ),
         (
             "x = [await ctx.ask(BOB, n, int) for n in range(3)]",
             1,
-            f"something else in this statement runs before or beside what it waits for; give it a line of its own: `{LATER}`",
+            "the await must be the only one in this statement, and must be evaluated first; "
+            f"move the await to a separate statement: `{LATER}`",
         ),
         (
             "self.total += await ctx.ask(BOB, 1, int)",
             1,
-            f"something else in this statement runs before what it waits for; give it a line of its own: `{LATER}`",
+            f"another part of this statement is evaluated before the await; move the await to a separate statement: `{LATER}`",
         ),
         (
             "try:\n    pass\nfinally:\n    await ctx.sleep(1)",
             4,
-            "a finally block ends with its command, and cannot wait; await behind the try statement",
+            "await is not allowed in a finally block, which must finish within its command; await after the try statement",
         ),
         (
             "with suppress(KeyError):\n    await ctx.sleep(1)",
             1,
-            "nothing can wait inside of this with statement; await before it, and keep the result",
+            "await is not allowed inside this with statement; await before it, and keep the result",
         ),
         (
             "try:\n    pass\nexcept KeyError:\n    await ctx.sleep(1)\n    raise",
             3,
-            "this handler waits, and forgets what it has caught; raise another exception",
+            "an except block that awaits cannot re-raise the caught exception; raise a new exception",
         ),
-        ("ctx.sleep(1)", 1, "nobody waits for this; write `await ctx.sleep(...)`"),
-        ("if x:\n    self.flow(ctx)", 2, "nobody waits for this; write `await self.flow(...)`"),
-        ("ctx.ask(BOB, 1, int)", 1, "nobody waits for this; write `await ctx.ask(...)`"),
+        ("ctx.sleep(1)", 1, "this call is never awaited; write `await ctx.sleep(...)`"),
+        ("if x:\n    self.flow(ctx)", 2, "this call is never awaited; write `await self.flow(...)`"),
+        ("ctx.ask(BOB, 1, int)", 1, "this call is never awaited; write `await ctx.ask(...)`"),
         (
             "f = lambda x: x\nawait ctx.sleep(1)\nf(1)",
             2,
-            "f cannot wait, because it is a function; make it again behind the await",
+            "f cannot be kept across an await, because it is a function; create it again after the await",
         ),
         (
             "def f():\n    pass\nawait ctx.sleep(1)\nf()",
             3,
-            "f cannot wait, because it is a function; make it again behind the await",
+            "f cannot be kept across an await, because it is a function; create it again after the await",
         ),
         (
             "import math\nawait ctx.sleep(1)\nmath.floor(1)",
             2,
-            "math cannot wait, because it is imported in the flow; import it at the top of the module",
+            "math cannot be kept across an await, because it is imported in the flow; import it at the top of the module",
         ),
         (
             "from moot import Cancelled\ntry:\n    await ctx.sleep(1)\nexcept Cancelled:\n    pass",
             3,
-            "Cancelled cannot wait, because it is imported in the flow; import it at the top of the module",
+            "Cancelled cannot be kept across an await, because it is imported in the flow; import it at the top of the module",
         ),
-        ("f = (x for x in self.jobs)\nawait ctx.sleep(1)\nlist(f)", 2, "f cannot wait, because it is a generator; keep a list"),
+        (
+            "f = (x for x in self.jobs)\nawait ctx.sleep(1)\nlist(f)",
+            2,
+            "f cannot be kept across an await, because it is a generator; keep a list",
+        ),
         (
             "try:\n    pass\nexcept KeyError as error:\n    await ctx.sleep(1)\n    print(error)",
             4,
-            "error cannot wait, because it is an exception; keep its text, or what it carries",
+            "error cannot be kept across an await, because it is an exception; keep its message or its attributes",
         ),
         (
             "a = ctx.ask(BOB, 1, int)\nawait ctx.sleep(1)\nawait a",
             2,
-            "a cannot wait, because it is an open question, pause or message; wait for it first, for several with ctx.all, "
-            "or use a flow beside it",
+            "a cannot be kept across an await, because it is a pending ask, pause or message; await it first, "
+            "await several with ctx.all, or start a concurrent flow",
         ),
-        ("await ctx.sleep(1)\nyield 1", 0, "flow waits, and gives items one by one; return a list"),
-        ("await ctx.sleep(1, step='a b')", 1, "'a b' is no name for a step; use letters, digits, _ and -"),
-        ("await ctx.sleep(1, step=x)", 1, 'the name of a step is known only when it runs; write a text: `step="paid"`'),
-        ("await ctx.sleep(1, step='a')\nawait ctx.sleep(1, step='a')", 2, "two steps are called a; give them different names"),
+        ("await ctx.sleep(1)\nyield 1", 0, "flow is a flow, so it cannot use yield; return a list"),
+        ("await ctx.sleep(1, step='a b')", 1, "invalid step name 'a b'; use letters, digits, _ and -"),
+        ("await ctx.sleep(1, step=x)", 1, 'the name of a step must be a constant; use a string literal: `step="paid"`'),
+        ("await ctx.sleep(1, step='a')\nawait ctx.sleep(1, step='a')", 2, "two steps are named a; give them different names"),
         (
             "await super().flow(ctx)",
             1,
-            "flow of the base class would go on as flow of this one; give one another name",
+            "the base class's flow flow would resume as this class's flow; rename one of them",
         ),
     ],
 )
@@ -198,11 +208,14 @@ def test_handlers_cannot_wait_and_flows_are_methods_that_take_ctx() -> None:
         async def helper(ctx: Command) -> None:
             pass
     """)
-    method = ("only the methods of a document can wait", "make it a method of the class")
+    method = ("only the methods of a document can be async", "make it a method of the class")
     assert [(reason, replacement) for _, reason, replacement in found] == [
-        ("checkout waits, and handlers end at once", "start it in a handler: `ctx.start(self.checkout, ...)`"),
+        (
+            "checkout is a flow, so it cannot be a handler or have a decorator",
+            "start it in a handler: `ctx.start(self.checkout, ...)`",
+        ),
         ("checkout is a flow, which does nothing until it is started", "write `ctx.start(self.checkout, ...)`"),
-        ("a flow takes (self, ctx: Command, ...)", "add the parameter"),
+        ("a flow must take (self, ctx: Command, ...)", "add the parameter"),
         method,
         method,
     ]
@@ -230,10 +243,10 @@ def test_elements_of_lists_cannot_wait_unless_they_are_values() -> None:
                     await ctx.sleep(2)
     """)
     assert found == [
-        (12, "last cannot wait, because it is an element of a list", "keep its position, or use a Table"),
+        (12, "last cannot be kept across an await, because it is an element of a list", "keep its index, or use a Table"),
         (
             19,
-            "what is left of `for job` cannot wait, because it is elements of a list",
-            "go through their positions, or use a Table",
+            "the rest of `for job` cannot be kept across an await, because it is elements of a list",
+            "iterate over their indexes, or use a Table",
         ),
     ]

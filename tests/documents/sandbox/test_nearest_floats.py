@@ -77,7 +77,7 @@ def test_a_result_in_the_middle_of_two_floats_becomes_the_even_one() -> None:
 
 def test_a_fractional_power_of_a_negative_number_is_refused_by_name(handler: Callable[..., Outcome]) -> None:
     outcome = handler("return (-8) ** (1 / 3)", result="float")
-    assert outcome.error.endswith("and documents have no complex numbers")
+    assert outcome.error.endswith("complex numbers")
     assert "return (-8) ** (1 / 3)" in outcome.error
 
 

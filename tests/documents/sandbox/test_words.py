@@ -63,7 +63,7 @@ REFUSED = {
     f"@dataclass(frozen=True)\n{ROW}": "Row is a Record, which can change; leave out @dataclass, or keep it, and",
     f"@dataclass\n{ROW}": "Row is a Record, which has all that @dataclass gives; leave out @dataclass",
     "@dataclass(frozen=True)\nclass Row(Generic[T]):\n    n: int\nclass Rows(Record):\n    row: Row[int]": (
-        "Row[int] cannot be stored; classes of the state are not generic: write one with these types"
+        "Row[int] cannot be stored; generic classes are not supported: define a class with concrete types"
     ),
     "class Extra:\n    @on.message\n    def add(self, ctx: Command, n: int, who: Person) -> int:\n        return n": (
         "nothing defines Person when the code runs; define it, or import it outside of `if TYPE_CHECKING:`"

@@ -188,7 +188,7 @@ def test_a_table_gives_a_row_or_puts_it(desk: Any) -> None:
     assert {name: row["tries"] for name, row in desk.view()["table"].items()} == {"a": 2, "b": 1}
     with pytest.raises(ValueError, match=r"the row is named 'c' by its name, not 'd'"):
         desk.run(lambda root: root.get("table").setdefault("d", Job("c")))
-    with pytest.raises(TypeError, match=r"get their names from put\(row\)"):
+    with pytest.raises(TypeError, match=r"requires a table with a key"):
         desk.run(lambda root: root.get("rows").setdefault("d", Job("d")))
     assert (len(desk.root.get("table")), len(desk.root.get("rows"))) == (2, 0)
 
@@ -226,7 +226,7 @@ def test_who_removes_rows_while_looping_over_them_is_told_how(desk: Any) -> None
         for row in rows(root.get("table")):
             root.get("table").remove(row)
 
-    with pytest.raises(RuntimeError, match="loop over list"):
+    with pytest.raises(RuntimeError, match="iterate over list"):
         desk.run(lambda root: remove_all(root, iter))
     desk.run(lambda root: remove_all(root, list))
     assert desk.view()["table"] == {}

@@ -242,7 +242,7 @@ class Renamed(msgspec.Struct, frozen=True, array_like=True):
         (Made, "default_factory"),
         (Unequal, "eq=False"),
         (Renamed, "array_like"),
-        (tuple[list[int], ...], "can change"),
+        (tuple[list[int], ...], "is mutable"),
         (Tree, r"^Tree\.left: Tree\.left: a NamedTuple that contains itself cannot be stored: make it a frozen dataclass"),
     ],
 )

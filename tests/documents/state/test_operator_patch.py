@@ -179,7 +179,7 @@ def test_what_was_added_is_found_by_its_index_and_can_be_removed() -> None:
 def test_an_ordered_set_takes_new_values_at_its_end_and_each_once() -> None:
     root = make()
     repair(root, add("/members/0", "ann"), add("/members/-", "ben"))
-    for operation, why in ((add("/members/0", "x"), "at its end"), (add("/members/-", "ann"), "already")):
+    for operation, why in ((add("/members/0", "x"), "at the end"), (add("/members/-", "ann"), "already")):
         with pytest.raises(ValueError, match=why):
             repair(root, operation)
     assert shown(root)["members"] == ["ann", "ben"]
@@ -217,34 +217,34 @@ def test_a_text_is_repaired_by_an_edit_so_that_edits_on_their_way_are_carried_ov
         (replace("/count", "seven"), "int"),
         (replace("/count", 2**63), "64"),
         (replace("/place", {"row": 1}), "'column' is missing"),
-        (replace("/place/row", 1), "leads into a value"),
-        (replace("/title/0", "x"), "leads into a value"),
-        (replace("/item/size", 1), "there is no 'size'"),
+        (replace("/place/row", 1), "inside a value"),
+        (replace("/title/0", "x"), "inside a value"),
+        (replace("/item/size", 1), "'size' does not exist"),
         (replace("/item/count", None), "expected int"),
-        (replace("/maybe/count", 1), "leads into a value"),
+        (replace("/maybe/count", 1), "inside a value"),
         (remove("/title"), "only replaced"),
         (remove("/item/name"), "only replaced"),
-        (replace("/words/0", "x"), "outside the array"),
-        (add("/words/1", "x"), "outside the array"),
+        (replace("/words/0", "x"), "out of range"),
+        (add("/words/1", "x"), "out of range"),
         (add("/words/01", "x"), "no index"),
         (remove("/words/-"), "no index"),
-        (add("/members/1", "x"), "outside the array"),
-        (replace("/members/0", "x"), "removed and added"),
-        (remove("/by_name/x"), "there is no 'x'"),
+        (add("/members/1", "x"), "out of range"),
+        (replace("/members/0", "x"), "cannot replace"),
+        (remove("/by_name/x"), "'x' does not exist"),
         (add("/totals/one", 1), "int"),
         (add("/keyed/vase", {"name": "jar"}), "not the name in the path"),
         (add("/keyed/-", {"name": "jar"}), "not the name in the path"),
-        (replace("/keyed/vase", {"name": "vase"}), "no such row"),
-        (remove("/keyed/vase"), "there is no 'vase'"),
+        (replace("/keyed/vase", {"name": "vase"}), "row does not exist"),
+        (remove("/keyed/vase"), "'vase' does not exist"),
         (add("/rows/7", {"name": "x"}), "16 hexadecimal digits"),
         (add("/rows/000000000000000z", {"name": "x"}), "16 hexadecimal digits"),
         (add("/rows/0000_0000_0000_0", {"name": "x"}), "16 hexadecimal digits"),
-        (replace("/rows", [{"name": "x"}]), "object from row name to row"),
+        (replace("/rows", [{"name": "x"}]), "maps row names to rows"),
         ({"op": "splice", "path": "/title", "at": 0, "delete": 0, "insert": "x"}, "only a Text"),
-        ({"op": "splice", "path": "/body", "at": 5, "delete": 0, "insert": "x"}, "outside the text"),
+        ({"op": "splice", "path": "/body", "at": 5, "delete": 0, "insert": "x"}, "out of range"),
         ({"op": "splice", "path": "/body", "at": "0", "delete": 0, "insert": "x"}, "offsets"),
-        ({"op": "test", "path": "/count", "value": 1}, "another value is there"),
-        ({"op": "test", "path": "/count", "value": False}, "another value is there"),
+        ({"op": "test", "path": "/count", "value": 1}, "test failed"),
+        ({"op": "test", "path": "/count", "value": False}, "test failed"),
     ],
 )
 def test_what_does_not_fit_is_refused_by_name_and_all_before_it_is_undone(operation: dict[str, Any], why: str) -> None:

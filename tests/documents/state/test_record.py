@@ -109,5 +109,5 @@ def test_set_operations_keep_order_and_refuse_builtin_sets_where_it_would_show()
         lambda: left.update({"z"}),
         lambda: OrderedSet({"z"}),
     ):
-        with pytest.raises(TypeError, match="no order"):
+        with pytest.raises(TypeError, match="order of a set"):
             wrong()

@@ -116,17 +116,17 @@ def test_a_byte_order_mark_is_no_part_of_the_payload() -> None:
 
 
 REFUSED = {
-    "a large integer, which may be rounded": ("count", "9007199254740993", 'sent as text, such as "9007199254740993"'),
+    "a large integer, which may be rounded": ("count", "9007199254740993", 'sent as a string, such as "9007199254740993"'),
     "a fraction": ("count", "5.5", "expected int"),
     "out of range": ("number", "1e400", "finite number"),
     "NaN": ("number", "NaN", "finite number"),
-    "no zone": ("at", '"2026-01-31T12:00:00"', "no zone"),
+    "no zone": ("at", '"2026-01-31T12:00:00"', "no time zone"),
     "a day that is none": ("at", '"2026-02-31T12:00:00.1234Z"', "day"),
     "a date of a spreadsheet": ("at", '"31/01/2026 12:00"', "such as 2026-01-31T12:00:00Z"),
-    "half of an emoji": ("say", '"tea \\ud83c"', "lone surrogate, at 4"),
+    "half of an emoji": ("say", '"tea \\ud83c"', "lone surrogate at offset 4"),
     "a data URL": ("keep", '"data:image/png;base64,QUJD"', 'send what follows "base64,"'),
-    "no base64": ("keep", '"QUJD!"', "expected base64"),
-    "a decimal that was rounded": ("pay", "0.30000000000000004", 'sent as text, such as "0.3"'),
+    "no base64": ("keep", '"QUJD!"', "not valid base64"),
+    "a decimal that was rounded": ("pay", "0.30000000000000004", 'sent as a string, such as "0.3"'),
     "one key in two spellings": (
         "book",
         '{"2026-01-31 12:00Z":1,"2026-01-31T12:00:00Z":2}',
