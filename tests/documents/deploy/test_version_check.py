@@ -158,7 +158,7 @@ def test_the_members_of_a_named_tuple_keep_their_names_and_places(field: str) ->
     assert not keeps_state(before, longer)
     for names in ("col, row", "row, height", "row, col, level", "row"):
         after = program(field, 2, cell(f"{names.replace(',', ': int;')}: int"))
-        assert f"field a: it was Cell(row, col) and is Cell({names}); write a hook" in refusal(before, after)
+        assert f"field a: the type changed from Cell(row, col) to Cell({names}); write a hook" in refusal(before, after)
         assert not keeps_state(before, after)
 
 
