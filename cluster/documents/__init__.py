@@ -1,30 +1,30 @@
-"""The runtime of documents: from the bytes of a deployed bundle to outcomes of commands, state and views.
+"""The document runtime: compiles deployed bundles, executes commands, and produces outcomes, state and views.
 
-`runtime.py` is the seam between the shard and this package. A shard gives commands to an `Instance` and stores what comes back;
-it knows no class of this package but those of that file. Read it first.
+`runtime.py` is the interface between a shard and this package; read it first. A shard passes commands to an `Instance` and
+stores the outcomes. It depends only on the types in that file.
 
     runtime.py          the protocols Loader, Program, Instance and Projection; Invocation in, Outcome out
-    declaration/        what an author writes (Document, on, read, field) and what is read from it
-    deploy/             bundles: packing, checks of the source, loading; why a bundle is refused
-    execution/          runs commands: one at a time, atomic; upgrades and repairs
-    handlers/           what a handler is given: Command with its random numbers, alarms, asks, connections and events
+    declaration/        the API for declaring a document (Document, on, read, field), and the reader of declarations
+    deploy/             bundle packing, static checks and loading
+    execution/          serial, atomic execution of commands, upgrades and repairs
+    handlers/           the handler context (Command): random numbers, alarms, asks, connections and events
     http/               HTTP requests to documents, and the static files of a bundle
-    views/              what each viewer sees, as a whole and as patches
-    state/              typed fields, tracked writes, undo, patches
-    sandbox/            author code is rewritten so that its work is counted; the builtins that it sees
-    portable/           what replaces behaviour of the interpreter that changes with its version
-    wasm/               documents whose handlers are in WebAssembly: from their manifest to a document class
-    meter.py            the budget of the running command
-    runaways.py         author code that the node has interrupted because of time or memory
-    quarantine.py       refuses reads for a while that were runaways
-    source.py           reads the source of authors
-    refusal.py          refusals as clients and tests get them
-    canonical_json.py   JSON: strict when read, one spelling when written
+    views/              per-viewer views and deltas
+    state/              typed fields, tracked writes, rollback and patches
+    sandbox/            the instrumentation that meters author code, and the builtins available to that code
+    portable/           replacements for interpreter behaviour that differs between Python versions
+    wasm/               builds document classes from the manifests of WebAssembly bundles
+    meter.py            the execution budget of the running command
+    runaways.py         errors for author code that the node interrupted for using too much time or memory
+    quarantine.py       temporarily rejects reads that were interrupted
+    source.py           helpers for parsing and inspecting author source code
+    refusal.py          the exceptions that represent refusals in clients and tests
+    canonical_json.py   strict JSON decoding and canonical encoding
 
-A class comes to its first command through deploy/, whose list has the order, declaration/class_reader.py, execution/program.py
-and `run` in execution/instance.py.
+To follow a class from deployment to its first command, read deploy/ (its module list is in pipeline order),
+declaration/class_reader.py, execution/program.py, and `run` in execution/instance.py.
 
-Invariant: an outcome is a function of (code, state before, invocation). It is the same on every supported Python and in every
-process. The sandbox counts author code and keeps it deterministic. It does not confine it: authors are trusted not to attack
-the interpreter.
+Invariant: an outcome is a function of (code, previous state, invocation), and is identical in every process and on every
+supported Python version. The sandbox meters author code and keeps it deterministic. It is not a security boundary: authors are
+trusted not to attack the interpreter.
 """

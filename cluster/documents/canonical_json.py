@@ -1,12 +1,12 @@
-"""JSON of clients: strict when it is read, one spelling when it is written.
+"""Strict decoding and canonical encoding of client JSON.
 
-Accepted: UTF-8, an object at the top, nesting and size within bounds, no duplicate keys, no NaN or Infinity, no lone
-surrogates, integers within 2**53 - 1 either way (larger ones are sent as strings where the schema says so).
+A valid payload is a UTF-8 encoded object within the size and nesting limits. It has no duplicate keys, NaN, Infinity or lone
+surrogates. Its integers are at most 2**53 - 1 in magnitude; larger ones are sent as strings where the schema allows it.
 
-The fast path is one decode and one encode. Bytes that come out as they went in have no duplicate key, no unusual spelling
-and no whitespace. Everything else takes the slow path, which finds the error or accepts another spelling of the same value.
+The fast path decodes and re-encodes the payload. If the bytes round-trip, they have no duplicate keys, non-canonical forms or
+whitespace. Any other payload takes the slow path, which either reports the error or accepts the non-canonical form.
 
-Invariant: whatever `parse` accepts, `encode` writes in one way, and `parse` accepts that again.
+Invariant: every value that `parse` accepts has exactly one encoding under `encode`, and `parse` accepts that encoding.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ _NOT_DIGITS: Final = bytes(set(range(256)) - set(b"0123456789"))
 _STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _LEVELS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
-"""Brackets as signed bytes: 1 level deeper, or -1."""
+"""Maps each bracket to its change in nesting depth, as a signed byte: +1 or -1."""
 
 SMALL_BYTES: Final = 512
-"""A payload of less is decoded for nothing: it can hold few values."""
+"""Payloads below this size hold so few values that decoding them costs no steps."""
 VALUE_STEPS: Final = 1
 ARRAY_STEPS: Final = 3
-"""Steps of a handler for converting one value, and for what an array or object takes besides."""
+"""The cost in steps of converting one value, and the additional cost of an array or object."""
 
 decode = msgspec.json.Decoder().decode
-"""Decode bytes that are canonical already."""
+"""Decode bytes that are already canonical."""
 encode = msgspec.json.Encoder().encode
-"""Write canonical JSON: compact, keys in the order of the mapping, shortest floats. The value is plain and finite."""
+"""Encode a plain, finite value as canonical JSON: compact, with keys in mapping order and floats in their shortest form."""
 
 
 def parse(payload: bytes, *, bytes_max: int, depth_max: int) -> dict[str, object]:
@@ -64,10 +64,10 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int) -> dict[str, object
 
 
 def parse_loosely(payload: bytes) -> dict[str, object]:
-    """Decode an object that `parse` or its schema refused, so that the caller can convert its values, or name the wrong one.
+    """Leniently decode an object that `parse` or its schema rejected, so that the caller can convert or report its values.
 
-    Numbers are what JavaScript makes of them: integers beyond 2**53 - 1 are floats, and floats out of range infinite. Texts may
-    have lone surrogates. `parse` has bounded the nesting. Raises InvalidPayload.
+    Numbers follow JavaScript: integers beyond 2**53 - 1 become floats, and out-of-range floats become infinite. Strings may
+    contain lone surrogates. `parse` has already bounded the nesting. Raises InvalidPayload.
     """
     try:
         value = _LOOSE.decode(payload.decode("utf-8-sig"))
@@ -81,12 +81,12 @@ def parse_loosely(payload: bytes) -> dict[str, object]:
 
 
 def encodable(text: str) -> str:
-    """A text for people, with escapes in the place of lone surrogates, which neither JSON nor UTF-8 has."""
+    """Escape lone surrogates in a human-readable string, because neither JSON nor UTF-8 can encode them."""
     return text.encode("utf-8", "backslashreplace").decode()
 
 
 def conversion_steps(value: object) -> int:
-    """The steps that it takes to convert decoded JSON into the values of a handler. They follow from the value alone."""
+    """Return the cost in steps of converting decoded JSON to handler arguments. The cost depends only on the value."""
     steps, pending = 0, [value]
     while pending:
         item = pending.pop()
@@ -97,7 +97,7 @@ def conversion_steps(value: object) -> int:
 
 
 def has_short_numbers(payload: bytes) -> bool:
-    """Whether there are too few digits for an integer out of range. Counting is much faster than the search."""
+    """Whether the payload has too few digits to contain an out-of-range integer. Counting is much faster than searching."""
     return len(payload.translate(None, _NOT_DIGITS)) < LONG_NUMBER_DIGITS
 
 
@@ -117,7 +117,7 @@ def in_range(value: object) -> bool:
 
 
 def _check_nesting(payload: bytes, depth_max: int) -> None:
-    """Raise TooLarge for brackets that are nested too deeply. A loop over each byte would hold the node."""
+    """Raise TooLarge if brackets are nested too deeply. Avoids a Python loop over the bytes, which would block the node."""
     levels = _STRING.sub(b"", payload).translate(_LEVELS, _NOT_BRACKETS)
     if max(accumulate(memoryview(levels).cast("b")), default=0) > depth_max:
         raise TooLarge(f"the payload is nested deeper than {depth_max}")
@@ -167,8 +167,9 @@ _LOOSE = json.JSONDecoder(
 
 
 def _parse_slowly(payload: bytes) -> object:
-    """Decode another spelling of a value, or say what is wrong with it. The caller has bounded the nesting, and so the
-    decoder's recursion.
+    """Decode a non-canonical payload, or report why it is invalid.
+
+    The caller has bounded the nesting, and therefore the decoder's recursion depth.
     """
     try:
         text = payload.decode("utf-8")

@@ -1,16 +1,15 @@
-"""The budget of the running command: steps and call depth.
+"""The execution budget of the running command: steps and call depth.
 
-There is one meter for the process, because documents run one command at a time in one thread. `begin` arms it and `end`
-disarms it; work outside of the two is not counted. The instrumentation inserts statements into the author's code that lower
-`METER.steps_left`. Functions whose cost follows their input call `charge` before they do the work. A step is about one
-statement, one call or one element of a display.
+Each process has one meter, because commands run serially on one thread. Only work between `begin` and `end` is metered. The
+instrumentation inserts statements into author code that decrement `METER.steps_left`. Functions whose cost depends on their
+input call `charge` before doing the work. A step is roughly one statement, one call or one element of a collection literal.
 
-Invariant: once a limit is reached, every later step raises again until `end`. A handler that catches the exception cannot
-go on, and its command is rolled back. The numbers follow from the author's source and the values alone, never from the
+Invariant: once a limit is reached, every subsequent step raises until `end`. A handler that catches the exception cannot
+continue, and its command is rolled back. The counts depend only on the author's source and the values, never on the
 interpreter, the clock or the machine.
 
-The meter does not measure time and memory. They are bounded, because one step pays for at most `ITEMS_PER_STEP` copied items.
-Where a price is wrong, the node's guard interrupts the code (`cluster.documents.runaways`).
+The meter does not measure time or memory. Both are bounded because one step pays for at most `ITEMS_PER_STEP` copied items. If
+an operation is underpriced, the node's guard (a watchdog) interrupts the code; see `cluster.documents.runaways`.
 """
 
 from __future__ import annotations
@@ -24,23 +23,25 @@ from typing import Any, Final, NamedTuple, NoReturn
 from cluster.ids import let_principals_equal_text
 
 ITEMS_PER_STEP: Final = 8
-"""Characters or elements that are copied for one step."""
+"""Number of characters or elements that can be copied per step."""
 
 CHECKED_PER_STEP: Final = 512
-"""Characters or bytes that are checked for one step."""
+"""Number of characters or bytes that can be validated per step."""
 
 VISITED_PER_STEP: Final = 4
-"""Elements that a loop in Moot's own code goes through for one step."""
+"""Number of elements that a loop in Moot's own code can visit per step."""
 
 PRINTED_CHARACTERS_MAX: Final = 16 * 1024
-"""Characters that one command may `print` to the document's log."""
+"""Maximum number of characters that one command may `print` to the document's log."""
 
 FIXED_DECIMALS: Final = decimal.Context(prec=34, rounding=decimal.ROUND_HALF_EVEN, Emin=-6143, Emax=6144, capitals=1, clamp=0)
 """The context of all decimal arithmetic in documents: precision and range of decimal128, rounding half to even."""
 
 SEMANTICS: Final = 4
-"""The newest rules of author code. Code keeps those that it was deployed with, so that every replay comes to the same results:
-they are the format of its bundle. Where results were wrong under older rules, the sandbox looks at `METER.semantics`.
+"""The latest runtime version for author code.
+
+Code keeps the version that it was deployed with (the format of its bundle), so every replay produces the same results. Where a
+later version fixed a behaviour, the sandbox branches on `METER.semantics`.
 """
 
 _NEVER_AGAIN: Final = -(1 << 62)
@@ -48,10 +49,12 @@ _UNMETERED: Final = 1 << 62
 
 
 class Exhausted(BaseException):
-    """A limit was reached. Not an Exception, so that `except Exception` in author code does not catch it.
+    """Raised when a command or read reaches a limit of its budget.
+
+    It is not an `Exception`, so `except Exception` in author code does not catch it.
 
     limit: steps, depth, state, answer, request, read, events, alarms, asks, connections, links, outbox, flows or variables.
-    inside: the function of a module that was running. Modules leave no frames.
+    inside: the WebAssembly function that was running. WebAssembly code leaves no Python frames.
     """
 
     def __init__(self, limit: str) -> None:
@@ -61,11 +64,16 @@ class Exhausted(BaseException):
 
 
 class Fault(BaseException):
-    """An error that is no result of the author's code (memory, interpreter recursion). It becomes ApplyHalted."""
+    """A nondeterministic error, such as running out of memory or interpreter stack. It is converted to ApplyHalted."""
 
 
 class Stored(NamedTuple):
-    """A list or dictionary of the author that was stored. then: its content at that time. kept: what the state has of it."""
+    """A list or dict that author code assigned to the state, tracked to detect later mutation of the original.
+
+    value: the author's object.
+    then: its contents at the time of the assignment.
+    kept: the copy in the state.
+    """
 
     value: Any
     then: Any
@@ -74,9 +82,10 @@ class Stored(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Series:
-    """Runs that the guard limits together, such as those of a policy for all rows of a table.
+    """A group of runs that share one time limit of the node's guard, such as the runs of a policy for every row of a table.
 
-    steps: of the runs that have ended. cpu_ms: their time, as the guard has sampled it.
+    steps: the steps used by the completed runs.
+    cpu_ms: their CPU time, as sampled by the guard.
     """
 
     steps: int = 0
@@ -85,25 +94,26 @@ class Series:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Meter:
-    """The counters of the running command.
+    """The execution counters and per-run state of the current command or read.
 
-    steps_left, calls_left: fall with the work; below zero the budget is used up.
-    semantics: the rules of the code that runs (see `SEMANTICS`).
-    limit: the limit that was reached, or empty.
-    refusal: the first refusal that was raised, under rules before 2. It counts even if the handler catches it.
-    fault: the first fault that was seen. It halts apply even if the handler catches it.
-    printed: the lines that the command printed. on_print: told of each, also those of views, while an author develops.
-    stored: the author's lists and dictionaries that were copied into the state or a record, by their ids.
-    sends: whether values are taken to be sent. Their author may change them afterwards, for the next time.
-    kept: what `cached_property` and `functools.cache` keep: by the id of an object or function, and the name or arguments. Each
-    with that object, so that the id stays its own.
+    steps_left, calls_left: the remaining budget. A negative value means that it is exhausted.
+    semantics: the runtime version of the running code (see `SEMANTICS`).
+    limit: the name of the limit that was reached, or empty.
+    refusal: before version 2, the first refusal raised. It takes effect even if the handler catches it.
+    fault: the first fault seen. It halts apply even if the handler catches it.
+    printed: the lines that the command printed.
+    on_print: during development, a callback for each printed line, including lines printed by views.
+    stored: the author's lists and dicts that were copied into the state or a record, by object ID.
+    sends: whether values are being copied in order to be sent. Author code may then modify and reuse the originals.
+    kept: the caches of `cached_property` and `functools.cache`, keyed by the ID of the object or function and by the name or
+    arguments. Each entry references that object so that its ID is not reused.
     loads: whether the modules of a bundle are being loaded.
-    uploads: whether the values that are read may name uploaded files (`cluster.documents.state.blob`).
+    uploads: whether the values being decoded may refer to uploaded files (`cluster.documents.state.blob`).
     emitted: the events that the command emitted (see handlers/events.py).
-    decimals_fixed: whether the fixed decimal context is in force anyway (see `FixedDecimals`).
-    run: numbers the commands and reads, so that the guard can tell a long one from many short ones.
-    series: the one to which the running code belongs, if any.
-    patience: multiplies the limits of the guard for the code that runs next; 0 turns the guard off.
+    decimals_fixed: whether the fixed decimal context is already active (see `FixedDecimals`).
+    run: a sequence number of commands and reads, by which the guard distinguishes one long run from many short ones.
+    series: the series that the running code belongs to, if any.
+    patience: a multiplier for the guard's limits on the next run. 0 disables the guard.
     """
 
     steps_left: int = _UNMETERED
@@ -146,7 +156,7 @@ class Meter:
         return self.steps_used if self.limit else self.steps_allowed - self.steps_left
 
     def begin(self, steps: int, depth: int, semantics: int = SEMANTICS) -> None:
-        """Arm for one command or one read, and use the fixed decimal context."""
+        """Start metering one command or read, and activate the fixed decimal context."""
         if not self.decimals_fixed:
             self._outer_decimals = decimal.getcontext()
             decimal.setcontext(FIXED_DECIMALS)
@@ -167,7 +177,7 @@ class Meter:
             self.kept = {}
 
     def end(self) -> int:
-        """Disarm and return the steps used. A second call has no effect."""
+        """Stop metering and return the steps used. A second call has no effect."""
         if self.steps_allowed == _UNMETERED:
             return 0
         if not self.decimals_fixed:
@@ -179,12 +189,12 @@ class Meter:
         return used
 
     def grant(self, steps: int) -> None:
-        """Allow more steps, for work whose amount follows from the state and not from the command."""
+        """Increase the budget, for work that is proportional to the state rather than to the command."""
         self.steps_allowed += steps
         self.steps_left += steps
 
     def interrupt(self, fault: Fault) -> NoReturn:
-        """End the command or read with a fault. Every later step raises as well, so that no `finally` block goes on."""
+        """Abort the command or read with a fault. Every later step raises too, so no `finally` block can continue."""
         self.fault = self.fault or fault
         if not self.limit:
             self.limit, self.steps_used = "steps", self.steps_charged
@@ -192,11 +202,11 @@ class Meter:
         raise fault
 
     def exhausted(self) -> NoReturn:
-        """Raise for the counter that is below zero, and keep raising from now on."""
+        """Raise Exhausted for the counter that is negative. Every later step raises too."""
         self.exhaust("depth" if self.calls_left < 0 <= self.steps_left else "steps")
 
     def exhaust(self, limit: str) -> NoReturn:
-        """End the command because of `limit`. Every later step raises as well."""
+        """Abort the command because it reached `limit`. Every later step raises too."""
         if not self.limit:
             self.limit = limit
             self.steps_used = self.steps_allowed if limit == "steps" else self.steps_allowed - max(self.steps_left, 0)
@@ -209,7 +219,10 @@ let_principals_equal_text(lambda: METER.semantics >= 2)
 
 
 class FixedDecimals:
-    """Uses the fixed decimal context for many commands. Changing it for each one costs more than some handlers."""
+    """A context manager that keeps the fixed decimal context active for a batch of commands.
+
+    Switching the context for each command would cost more than some handlers do.
+    """
 
     __slots__ = ("_outside",)
 
@@ -225,7 +238,7 @@ class FixedDecimals:
 
 @contextmanager
 def uncounted() -> Iterator[None]:
-    """Do something that a process does once, and so not in every replay: it costs no steps."""
+    """Suspend metering, for work that happens once per process and is therefore not part of every replay."""
     steps_left, METER.steps_left = METER.steps_left, _UNMETERED
     try:
         yield
@@ -234,62 +247,62 @@ def uncounted() -> Iterator[None]:
 
 
 def charge(steps: int) -> None:
-    """Pay `steps` before doing work of that cost. Raises Exhausted."""
+    """Charge `steps` before doing the work. Raises Exhausted."""
     METER.steps_left = steps_left = METER.steps_left - steps
     if steps_left < 0:
         METER.exhausted()
 
 
 def charge_items(count: int) -> None:
-    """Pay for copying `count` characters or elements. Raises Exhausted."""
+    """Charge for copying `count` characters or elements. Raises Exhausted."""
     METER.steps_left = steps_left = METER.steps_left - (count // ITEMS_PER_STEP)
     if steps_left < 0:
         METER.exhausted()
 
 
 def charge_copied(count: int) -> None:
-    """Pay for copying `count` values into or out of the state. Code of format 1 does so for nothing. Raises Exhausted."""
+    """Charge for copying `count` values into or out of the state. Free in format 1. Raises Exhausted."""
     if METER.semantics >= 2:
         charge_items(count)
 
 
 def charge_checked(size: int) -> None:
-    """Pay for checking or comparing a text of this size. Code before format 3 does so for nothing. Raises Exhausted."""
+    """Charge for validating or comparing a string of `size` characters. Free before format 3. Raises Exhausted."""
     if size >= CHECKED_PER_STEP and METER.semantics >= 3:
         charge(size // CHECKED_PER_STEP)
 
 
 def charge_visited(count: int) -> None:
-    """Pay for going through `count` elements. Code before format 4 does so for nothing. Raises Exhausted."""
+    """Charge for iterating over `count` elements. Free before format 4. Raises Exhausted."""
     if count >= VISITED_PER_STEP and METER.semantics >= 4:
         charge(count // VISITED_PER_STEP)
 
 
 def check_affordable(steps: int) -> None:
-    """Raise Exhausted now if the budget lacks steps that will be charged after some work. Code before format 4 goes on."""
+    """Raise Exhausted early if the budget cannot cover `steps` that will be charged later. No effect before format 4."""
     if steps > METER.steps_left and METER.semantics >= 4:
         charge(steps)
 
 
 def check_loading(what: str) -> None:
-    """Raise TypeError in a command or read: `what` changes a class or function, which all documents of a node share."""
+    """Raise TypeError during a command or read, because `what` modifies a class or function that all documents share."""
     if METER.semantics >= 4 and METER.runs and not METER.loads:
-        raise TypeError(f"{what} changes what all documents share: use it at the top level of a module")
+        raise TypeError(f"{what} modifies code that all documents share: use it only at module level")
 
 
 def enter_call() -> None:
-    """Count a call of author code that is made by our code, where the instrumentation cannot see it."""
+    """Count a call from Moot's own code into author code, which the instrumentation cannot see."""
     METER.calls_left = calls_left = METER.calls_left - 1
     if calls_left < 0:
         METER.exhausted()
 
 
 def leave_call() -> None:
-    """End what `enter_call` began."""
+    """End the call that `enter_call` counted."""
     METER.calls_left += 1
 
 
 def check_newer(semantics: int = 2) -> None:
-    """Raise AttributeError for code of an older format. It does not have what was added later: older nodes would fail there."""
+    """Raise AttributeError if the running code predates runtime version `semantics`, as a node of that version would."""
     if METER.semantics < semantics:
         raise AttributeError("this is newer than the code")

@@ -1,10 +1,10 @@
-"""The quarantine of reads: views, policies, gates and exports that this process refuses to run for a while.
+"""A circuit breaker for reads: temporarily rejects views, policies, gates and exports that had to be interrupted.
 
-A read is not replicated, so a runaway read fails on this node alone. Without a quarantine it would cost the node its time limit
-again for every viewer, change and retry. The pause doubles each time that the read is aborted again. New code has another name,
-so a deployment ends it.
+Reads are not replicated, so a runaway read fails only on this node. Without a quarantine, it would run up to the time limit
+again for every viewer, change and retry. The quarantine period doubles each time the read is aborted. Reads are identified by
+their code's hash, so deploying new code ends the quarantine.
 
-Invariant: no outcome of a command depends on the quarantine.
+Invariant: no command's outcome depends on the quarantine.
 """
 
 from __future__ import annotations
@@ -18,19 +18,22 @@ from cluster.documents.runaways import Runaway
 PAUSE_MS: Final = 10_000.0
 PAUSE_MS_MAX: Final = 600_000.0
 READS_MAX: Final = 4096
-"""Reads in quarantine. Beyond that, the oldest is released."""
+"""Maximum number of quarantined reads. Beyond it, the oldest is released."""
 ALL_DOCUMENTS: Final = ""
 
 Read = tuple[str, str, str]
-"""A module of the code, whose name contains the code's hash; the document; and what runs, such as `view best`."""
+"""Identifies a read: a module name that contains the code's hash, the document, and the member, such as `view best`."""
 Result = TypeVar("Result")
 
 
 class ReadAborted(Exception):
-    """A read was stopped, or refused by the quarantine. It shows nothing. Unlike an error of the author's code, this is not a
-    function of the state, so it must not be cached.
+    """Raised when a read is interrupted or is rejected by the quarantine.
 
-    limit: `steps`, or as in `Runaway`. told: the author's line and the cause, for operators.
+    The read produces no value. Unlike an error in author code, this result is not a function of the state, so it must not be
+    cached.
+
+    limit: `steps`, or a limit of `Runaway`.
+    told: the author's source line and the cause, for operators.
     """
 
     def __init__(self, limit: str, told: str) -> None:
@@ -40,26 +43,28 @@ class ReadAborted(Exception):
 
 
 class Host(Protocol):
-    """What the quarantine needs of a node."""
+    """The node services that the quarantine depends on: a clock, crash tracking and reporting."""
 
     def now_ms(self) -> float:
-        """Monotonic milliseconds."""
+        """Return the monotonic time in milliseconds."""
         ...
 
     def begin(self, read: Read) -> None:
-        """A read begins, and may end the process."""
+        """Record that a read is starting, in case it crashes the process."""
         ...
 
     def end(self) -> None:
-        """The read has ended."""
+        """Record that the read has finished."""
         ...
 
     def report(self, read: Read, runaway: Runaway, pause_ms: float) -> None:
-        """A read was interrupted."""
+        """Report that a read was interrupted."""
         ...
 
 
 class _Pause(NamedTuple):
+    """The quarantine period of one read, and the error that caused it."""
+
     until_ms: float
     length_ms: float
     limit: str
@@ -67,7 +72,10 @@ class _Pause(NamedTuple):
 
 
 class Quarantine:
-    """The quarantine of one process. Without a host it has no clock, and refuses nothing."""
+    """The set of reads that this process temporarily rejects because they exceeded a time or memory limit.
+
+    Until a host is attached, it has no clock and rejects nothing.
+    """
 
     __slots__ = ("_host", "_pauses")
 
@@ -76,23 +84,23 @@ class Quarantine:
         self._pauses: dict[Read, _Pause] = {}
 
     def attach(self, host: Host) -> None:
-        """Begin anew with this host."""
+        """Attach a host and release all quarantined reads."""
         self._host = host
         self._pauses = {}
 
     def detach(self, host: Host) -> None:
-        """Stop using this host, if it is the present one."""
+        """Detach `host` if it is the current host."""
         if self._host is host:
             self._host = None
 
     def run(self, read: Read, action: Callable[[], Result]) -> Result:
-        """Run author code that only reads. Raises ReadAborted if it is in quarantine, or raises Runaway."""
+        """Run read-only author code. Raises ReadAborted if the read is quarantined or raises Runaway."""
         host = self._host
         if host is not None:
             if self._pauses:
                 self.check(read)
             host.begin(read)
-        patience, METER.patience = METER.patience, 1.0  # apply makes exports, and may have turned the guard off for commands
+        patience, METER.patience = METER.patience, 1.0  # exports run during apply, which may have disabled the guard
         try:
             return action()
         except Runaway as runaway:
@@ -103,7 +111,7 @@ class Quarantine:
             METER.patience = patience
             if host is not None:
                 host.end()
-        raise aborted  # outside of the handler, so that it does not keep the frames of the runaway
+        raise aborted  # outside the `except` block, so that the error does not retain the runaway's frames
 
     def check(self, read: Read) -> None:
         """Raise ReadAborted if a read is in quarantine."""
@@ -120,7 +128,7 @@ class Quarantine:
                 del self._pauses[name]
 
     def add(self, read: Read, aborted: ReadAborted, pause_ms: float = 0.0) -> float:
-        """Refuse a read for `pause_ms`; by default for twice as long as the last time. Returns the length of the pause."""
+        """Quarantine a read for `pause_ms`, by default twice its previous period. Returns the period."""
         if self._host is None:
             return 0.0
         last = self._pauses.pop(read, None)

@@ -1,4 +1,4 @@
-"""Refusals of documents, as programs outside of them get them: the Python client, and tests."""
+"""The exceptions that represent a document's refusals in the Python client and in tests."""
 
 from __future__ import annotations
 
@@ -11,34 +11,36 @@ from cluster.errors import HandlerRefused
 
 
 class Refusal(HandlerRefused):
-    """A refusal that the document's author declared. Nothing changed; the same message will be refused the same way."""
+    """An application error that the document's author declared. The command was rolled back and would be refused again."""
 
     reason = HandlerRefused.reason
 
     @property
     def name(self) -> str:
-        """The name of the author's class."""
+        """The name of the author's exception class."""
         return self.details.get("name", "")
 
     @property
     def arguments(self) -> list[Any]:
-        """The arguments of the author's class, decoded from JSON."""
+        """The arguments of the author's exception, decoded from JSON."""
         text = self.details.get("arguments", "")
         return msgspec.json.decode(text, type=list[Any]) if text else []
 
 
 @known_as(StaleEdit.__name__)
 class RefusedEdit(Refusal, StaleEdit):
-    """A `StaleEdit`: Moot's own refusal needs no class of the author. It is a `Refusal` too, as all were in release 0.2.
+    """The client-side form of `StaleEdit`, a built-in refusal that the author does not have to declare.
 
-    index: 0 if the text was too long for the answer to a single gRPC call.
+    It is also a `Refusal`, for compatibility with release 0.2.
+
+    index: 0 if the text was too long for the response to a unary gRPC call.
     """
 
     reason = HandlerRefused.reason
 
 
 def refusal_of(message: str, retry_after_ms: int, details: dict[str, str]) -> Refusal:
-    """The exception for a refusal whose class the caller does not have."""
+    """Build the exception for a refusal when the caller does not have the author's class."""
     refusal = Refusal(message, retry_after_ms=retry_after_ms)
     refusal.details = dict(details)
     if refusal.name != StaleEdit.__name__:
@@ -48,4 +50,4 @@ def refusal_of(message: str, retry_after_ms: int, details: dict[str, str]) -> Re
             edit = RefusedEdit(message, retry_after_ms=retry_after_ms)
             edit.details, edit.text, edit.index = refusal.details, text, index
             return edit
-    return refusal  # the author has a class of that name
+    return refusal  # the author declared a class with the same name

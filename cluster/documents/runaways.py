@@ -1,7 +1,7 @@
-"""Runaways: author code that the node has interrupted because of CPU time or memory, whatever steps it was charged.
+"""Errors for runaways: author code that the node interrupts for using too much CPU time or memory, regardless of its steps.
 
-Time and memory differ between replicas, so a runaway is never an outcome. A command is parked until the shard's log decides
-about it (`cluster.shard.parking`). A read fails on this node alone.
+Time and memory usage differ between replicas, so a runaway is never an outcome. A runaway command is parked until an entry in
+the shard's log aborts or retries it (`cluster.shard.parking`). A runaway read fails only on this node.
 """
 
 from __future__ import annotations
@@ -18,28 +18,32 @@ from cluster.documents.meter import METER, Fault
 from cluster.errors import ApplyHalted
 
 FAULTS: Final = (MemoryError, RecursionError, SystemError, Fault)
-"""The exceptions that are no result of the author's code."""
+"""The nondeterministic exceptions, which must never become an outcome."""
 
 
 class Interrupt(Fault):
-    """Raised by the node's guard inside the author's code. limit: `time` or `memory`."""
+    """The exception that the node's guard (a watchdog) raises inside author code that uses too much time or memory.
+
+    limit: `time` or `memory`.
+    """
 
     def __init__(self, limit: str) -> None:
-        super().__init__(f"interrupted at the limit of {limit}")
+        super().__init__(f"interrupted at the {limit} limit")
         self.limit = limit
 
 
 class Runaway(ApplyHalted):
-    """Author code has exceeded a limit of this machine. Clients never receive this error.
+    """Author code exceeded a resource limit of this node. Clients never receive this error.
 
-    limit: `time`, `memory`, `recursion`, or `crash` if it ended the process. where: the author's line, as `file.py:12`; empty
-    if it is unknown. told: that line and the cause, for operators.
+    limit: `time`, `memory`, `recursion`, or `crash` if the code crashed the process.
+    where: the location in the author's code, as `file.py:12`, or empty if unknown.
+    told: the source line and the cause, for operators.
     """
 
     reason = ApplyHalted.reason
 
     def __init__(self, limit: str, where: str = "", source: str = "") -> None:
-        what = "ended the process" if limit == "crash" else f"exceeded the node's limit of {limit}"
+        what = "crashed the process" if limit == "crash" else f"exceeded the node's {limit} limit"
         super().__init__(f"the document's code {what}{f' at {where}' if where else ''}")
         self.limit = limit
         self.where = where
@@ -53,7 +57,10 @@ def is_authors(frame: FrameType) -> bool:
 
 
 def halt_for(fault: BaseException, what: str) -> ApplyHalted:
-    """The error for one of `FAULTS`: a Runaway, unless the interpreter or the engine is at fault. what: names the code."""
+    """Convert one of `FAULTS` to a Runaway, or to ApplyHalted if the interpreter or the engine is at fault.
+
+    what: identifies the running code in the error message.
+    """
     first = METER.fault or fault
     if isinstance(first, Interrupt):
         limit = first.limit
@@ -66,14 +73,14 @@ def halt_for(fault: BaseException, what: str) -> ApplyHalted:
         if is_authors(traceback.tb_frame):
             filename, line = traceback.tb_frame.f_code.co_filename, traceback.tb_lineno or 0
         traceback = traceback.tb_next
-    clear_frames(first.__traceback__)  # their variables may hold most of the node's memory
+    clear_frames(first.__traceback__)  # their locals may hold most of the node's memory
     where = f"{PurePosixPath(filename).name}:{line}" if filename else ""
     return Runaway(limit, where, linecache.getline(filename, line).strip())
 
 
 @contextmanager
 def unguarded() -> Iterator[None]:
-    """Run author code that must finish on every replica, such as the modules of a deployed bundle."""
+    """Disable the guard for author code that must finish on every replica, such as the modules of a deployed bundle."""
     patience, METER.patience = METER.patience, 0.0
     try:
         yield

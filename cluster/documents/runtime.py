@@ -1,12 +1,12 @@
-"""The seam between a shard and the code of its documents. A shard uses these types and no others of `cluster.documents`.
+"""The interface between a shard and the code of its documents. A shard uses no other types of `cluster.documents`.
 
-A `Loader` turns the bytes of a bundle into a `Program`: the document class of the bundle, named by its `code_hash`. A
-program makes an `Instance` for each document in memory. Running a command on an instance is atomic: it ends in OK with all
-its writes, or it leaves the state as it was. A `Projection` follows what one class of viewers sees.
+A `Loader` compiles a bundle into a `Program`: the bundle's document class, identified by its `code_hash`. A program creates an
+`Instance` for each document in memory. A command runs atomically on an instance: it either ends in OK with all its writes or
+leaves the state unchanged. A `Projection` tracks the view of one visibility class, a set of viewers that see the same data.
 
-Invariant: the outcome, the bytes of the state and the steps are a function of (code, state before, invocation). They are
-the same in every process and on every supported Python. Anything that is no result of the author's code (MemoryError,
-interpreter recursion, an error in our code) is raised as ApplyHalted and never becomes an outcome.
+Invariant: the outcome, the serialized state and the step count are a function of (code, previous state, invocation), and are
+identical in every process and on every supported Python version. Nondeterministic errors (MemoryError, interpreter recursion, a
+bug in Moot) are raised as ApplyHalted and never become an outcome.
 """
 
 from __future__ import annotations
@@ -29,61 +29,71 @@ if TYPE_CHECKING:
     from cluster.documents.views.indexes import Reach
 
 READ_BYTES_MAX = 1024 * 1024
-"""Of a field that a program in JavaScript reads at once. As objects it has to fit into the memory of the interpreter."""
+"""Maximum size of a field that JavaScript code reads in one call. The decoded objects must fit in the interpreter's memory."""
 ASKS_MAX_BEFORE_3 = 256
-"""Open asks of a document whose code has format 1 or 2."""
+"""Maximum number of open asks per document for code of format 1 or 2."""
 UNDO_PREFIX = "undo:"
-"""Begins the id of an undo ask, followed by the id of the ask whose answer the document has dropped. An undo ask goes to the
-same principal, has no handler, and has the request `{"request": ..., "value": ...}`. Any answer closes it.
+"""The ID prefix of an undo ask. It is followed by the ID of the ask whose answer the document discarded.
+
+An undo ask goes to the same principal, has no handler, and carries the request `{"request": ..., "value": ...}`. Any answer
+closes it.
 """
 CONSTRUCT_CHANNEL = ""
 DELETE_CHANNEL = "-delete"
-"""Asks @on.delete whether the document may be deleted. A class without it answers DENIED. The name is not a legal handler
-name, so no author's channel can have it.
+"""Calls @on.delete to decide whether the document may be deleted. Without that handler, the outcome is DENIED.
+
+The name is not a valid handler name, so it cannot collide with an author's channel.
 """
 MISSING_CHANNEL = "-missing"
-"""Creates the document without parameters, because a principal came to a key that never existed and the class allows it. If
-the gate of the new document refuses that principal, the outcome is DENIED and nothing is created.
+"""Creates the document without parameters when a principal accesses a key that never existed, if the class allows that.
+
+If the new document's gate denies the principal, the outcome is DENIED and nothing is created.
 """
 UPGRADE_CHANNEL = "-upgrade"
-"""Gives the document the code that the command names. The payload names the code that it had."""
+"""Upgrades the document to the code that the command names. The payload identifies the previous code."""
 ALARM_CHANNEL = "-alarm"
 ANSWER_CHANNEL = "-answer"
-"""An answer to an ask: its `value`, or as `refused` the reason why there is none. With neither, the time of the ask is up."""
+"""Answers an ask with a `value`, or declines it with a reason in `refused`. With neither, the ask has timed out."""
 CONNECT_CHANNEL = "-connect"
-"""A connection of the command's sender begins to watch. If the gate refuses the sender, the outcome is DENIED and the
-connection is not added.
+"""Reports that a connection of the command's sender started watching.
+
+If the gate denies the sender, the outcome is DENIED and the connection is not added.
 """
-NOT_ALLOWED = "the document admits you, but the `allow` policy of this handler says no"
-"""Told to a principal whom the gate admits, and the policy of one handler does not."""
+NOT_ALLOWED = "you have access to the document, but this handler's `allow` policy denied the request"
+"""The error message for a principal that passes the gate but is denied by a handler's policy."""
 DISCONNECT_CHANNEL = "-disconnect"
 LINK_CHANNEL = "-link"
-"""Something that the document links to has changed. The payload is an `Update` (see handlers/links.py)."""
+"""Reports a change in a linked export. The payload is an `Update` (see handlers/links.py)."""
 DELIVER_CHANNEL = "-deliver"
-"""Brings an item that another document sent, or says that it was taken back. The payload is a `Delivery` (see
-handlers/outbox.py)."""
+"""Delivers an outbox item from another document, or its cancellation. The payload is a `Delivery` (see handlers/outbox.py)."""
 SENT_CHANNEL = "-sent"
-"""Says what came of an item that the document sent. The payload is a `Conclusion` (see handlers/outbox.py)."""
+"""Reports the result of an item that this document sent. The payload is a `Conclusion` (see handlers/outbox.py)."""
 REPAIR_CHANNEL = "-repair"
-"""An operator's change of the state. The payload says what, why, and at which position (see execution/repairs.py)."""
+"""Applies an operator's repair.
+
+The payload holds the patch, the reason and the expected position (see execution/repairs.py).
+"""
 THAW_CHANNEL = "-thaw"
-"""An operator's choice of one replica's record as the document. The payload holds the record."""
+"""Replaces the document with the checkpoint of the replica that an operator chose. The payload holds the checkpoint."""
 HEAL_CHANNEL = "-heal"
-"""Begins a new epoch after a replica of the document was outvoted. The payload names the epoch and the majority's chain."""
+"""Starts a new epoch after one replica diverged from the majority.
+
+The payload holds the epoch and the majority's digest chain.
+"""
 FORK_CHANNEL = "-fork"
-"""Creates the document from another document's past. The payload holds the state."""
+"""Creates the document from an earlier state of another document. The payload holds that state."""
 ERASE_CHANNEL = "-erase"
-"""An operator's order to erase the document or its past. The payload says why."""
+"""Erases the document or its history at an operator's request. The payload holds the reason."""
 ADDED_CHANNEL = "-added"
-"""A message with what several clients add to a tally (see handlers/additions.py). The node of their gateway sends it."""
+"""Applies the tally increments that a gateway's node coalesced from several clients (see handlers/additions.py)."""
 HTTP_CHANNEL = "-http"
-"""The payload is an HTTP request (see http/requests.py), whose method and path choose the handler. Reads use it too."""
+"""Carries an HTTP request (see http/requests.py), whose method and path select the handler. Reads use it too."""
 PAGE_CHANNEL = "-page"
-"""Likewise, for files that the code shows to everybody. Only reads use it, and no document is asked."""
+"""Carries an HTTP request for a public static file. Only reads use it, and it involves no document."""
 
 
 class Code(enum.IntEnum):
-    """How a command ended. The numbers are stable: they are in the chain and in stored answers."""
+    """The status code of a command's outcome. The values must not change: they are in digest chains and stored answers."""
 
     OK = 0
     REFUSED = 1
@@ -91,12 +101,15 @@ class Code(enum.IntEnum):
     BUDGET = 3
     DENIED = 4
     POISONED = 5
-    REJECTED = 6  # by the shard at apply (unknown document, exists, gap, ...), never by a program
+    REJECTED = 6  # by the shard at apply time (unknown document, already exists, sequence gap, ...), never by a program
 
 
 @dataclass(slots=True, frozen=True)
 class Settings:
-    """Settings of a space that apply may read. Only logged commands change them, never the configuration of a node."""
+    """The settings of a space that affect command execution.
+
+    They are replicated: only logged commands change them, never a node's configuration.
+    """
 
     steps_max: int = 1_000_000
     call_depth_max: int = 64
@@ -108,11 +121,11 @@ class Settings:
     session_window: int = 1024
     sessions_max: int = 16_384
     keys_max: int = 1024
-    """Idempotency keys among them. Where entries of the log have semantics 1 or 2, all sessions together have this limit."""
+    """Maximum number of sessions that are idempotency keys. Under log semantics 1 and 2, this limits all sessions combined."""
     change_ring_bytes: int = 256 * 1024
     alarms_max: int = 1024
     asks_max: int = 0
-    """0: in code of formats 1 and 2 `ASKS_MAX_BEFORE_3`; since then as many as `asks_bytes_max` lets."""
+    """0 selects the default: `ASKS_MAX_BEFORE_3` for formats 1 and 2. In later formats, only `asks_bytes_max` applies."""
     asks_bytes_max: int = 4 * 1024 * 1024
     connections_max: int = 1024
     outbox_bytes_max: int = 1024 * 1024
@@ -121,9 +134,9 @@ class Settings:
 
 
 class Limits(Struct, array_like=True, frozen=True, gc=False):
-    """The limits that a space has for each command, where they are not as usual. 0: as usual. See `Settings`.
+    """A space's overrides of the default per-command limits in `Settings`. A value of 0 keeps the default.
 
-    Upgrades and repairs have the usual limits, so that a smaller one never keeps a document from them.
+    Upgrades and repairs always use the defaults, so a lower limit never prevents them.
     """
 
     steps_max: int = 0
@@ -131,7 +144,7 @@ class Limits(Struct, array_like=True, frozen=True, gc=False):
     asks_bytes_max: int = 0
 
     def over(self, usual: Settings) -> Settings:
-        """The settings under which a command runs."""
+        """Return the default settings `usual` with these overrides applied."""
         return replace(
             usual,
             steps_max=self.steps_max or usual.steps_max,
@@ -141,15 +154,15 @@ class Limits(Struct, array_like=True, frozen=True, gc=False):
 
 
 class Invocation(Struct, gc=False):
-    """One command, as its handler may observe it.
+    """The input of one command, as visible to its handler.
 
     channel: the name of the handler. CONSTRUCT_CHANNEL creates the document.
     payload: the canonical JSON object that `Program.check` returned.
-    now_ms: the time of the position, in Unix milliseconds.
+    now_ms: the command's timestamp, in Unix milliseconds.
     seed: 32 bytes, derived for this command from the seed of its log entry.
-    index: the number that this command gets in the document.
-    epoch: the one that the document is in with this command.
-    limits: those of the space; None if all are as usual.
+    index: the index that this command gets in the document.
+    epoch: the document's epoch at this command.
+    limits: the space's overrides of the default limits, or None.
     """
 
     channel: str
@@ -163,23 +176,23 @@ class Invocation(Struct, gc=False):
 
 
 class Audience(Protocol):
-    """Who may get an event: those whom the gate and the event's policy admit right after its command."""
+    """The viewers that may receive an event: those that pass the gate and the event's policy right after its command."""
 
     def ask(self, who: Principal) -> tuple[bool, int]:
-        """Whether both admit a viewer in the present state, and the steps that this took."""
+        """Return whether a viewer passes the gate and the policy in the current state, and the steps used."""
         ...
 
     def is_current(self) -> bool:
-        """Whether both still say what they would have said right after the command, about everybody who was asked about."""
+        """Whether, for every viewer checked, the gate and the policy still give the result they had right after the command."""
         ...
 
 
 class Emission(Struct, frozen=True):
-    """An event for those who watch now. It is not stored.
+    """An event that a command emitted to the document's current viewers. It is not stored.
 
     body: canonical JSON.
-    admits: tells whether a viewer gets the event; None when all do. It runs a policy of the instance that emitted the
-    event, on the state at that time.
+    admits: returns whether a viewer receives the event, or None if all viewers do. It runs a policy of the emitting instance on
+    the state at the time of the call.
     audience: None if there is neither a gate nor a policy.
     """
 
@@ -190,8 +203,10 @@ class Emission(Struct, frozen=True):
 
 
 def refusal_of(body: dict[str, Any]) -> HandlerRefused:
-    """The error that a caller gets for the answer of a refusal. names: of the parameters that the arguments are for; missing if
-    the class has none, and in answers of format 1.
+    """Convert the stored answer of a refusal to the error that the caller receives.
+
+    `names` in the body lists the parameter names of the arguments. It is absent if the class has no parameters, and in format
+    1.
     """
     told: dict[str, Any] = {name: msgspec.json.encode(body[name]).decode() for name in ("arguments", "names") if name in body}
     name, message = body.get("name", ""), body.get("message", "")
@@ -199,21 +214,22 @@ def refusal_of(body: dict[str, Any]) -> HandlerRefused:
 
 
 class Outcome(Struct, gc=False):
-    """How a command ended, and everything that it produced.
+    """The result of executing a command: its status, answer, writes and events.
 
-    answer: canonical JSON: the result (OK), or {"name", "message", "arguments"} and perhaps "names" (REFUSED, see
-    `refusal_of`), {"error_id"} (FAILED), {"limit"} (BUDGET), {} or {"by": "allow"} (DENIED: by the gate, or by the policy of
-    the message; with "error_id" if that failed). With "kept" if a flow has kept what came, and goes on with it later.
-    writes: the canonical bytes of the tracked writes, empty unless OK. They go into the document's chain.
-    changes: what changed, for the document's ring of recent changes. Opaque to the shard. None when no viewer could see a
-    change.
-    change_bytes: the approximate size of `changes`, for bounding the ring.
-    steps: the budget that was used.
-    error: the traceback of the author's code (FAILED, BUDGET, and DENIED by what failed), for operators. It is never sent to
-    clients and is no part of the chain.
-    error_id: the name of that error.
-    emitted: events of a command that ended in OK; None when there are none. They are no part of the chain and are not
-    stored.
+    answer: canonical JSON, depending on `code`. It also has "kept" if a flow saved the input in order to resume with it later.
+        OK        the handler's return value
+        REFUSED   {"name", "message", "arguments"}, and optionally "names" (see `refusal_of`)
+        FAILED    {"error_id"}
+        BUDGET    {"limit"}
+        DENIED    {} from the gate or {"by": "allow"} from the handler's policy, with "error_id" if the policy failed
+    writes: the canonical encoding of the tracked writes, empty unless OK. It is hashed into the document's digest chain.
+    changes: an entry for the document's ring buffer of recent changes, opaque to the shard. None if no viewer can see a change.
+    change_bytes: the approximate size of `changes`, used to bound the ring buffer.
+    steps: the steps used.
+    error: the traceback of author code, for operators (FAILED, BUDGET, or DENIED by a policy that failed). It is never sent to
+    clients and is not part of the chain.
+    error_id: the ID of that error.
+    emitted: the events of a command that ended in OK, or None. They are neither stored nor part of the chain.
     """
 
     code: Code
@@ -229,10 +245,10 @@ class Outcome(Struct, gc=False):
 
 @dataclass(slots=True, frozen=True)
 class ReadFailure:
-    """A view, policy or gate that failed during a read, for operators.
+    """A report for operators about a view, policy or gate that failed during a read.
 
-    what: for example "view best".
-    error_id: the id that viewers are shown.
+    what: the member that failed, such as "view best".
+    error_id: the ID that viewers see.
     error: the traceback of the author's code.
     """
 
@@ -243,7 +259,7 @@ class ReadFailure:
 
 @dataclass(slots=True, frozen=True)
 class Due:
-    """A command that is to run at a certain time. due_ms: Unix milliseconds."""
+    """A command that is scheduled to run at `due_ms`, in Unix milliseconds."""
 
     channel: str
     payload: bytes
@@ -252,7 +268,11 @@ class Due:
 
 @dataclass(slots=True, frozen=True)
 class OpenAsk:
-    """An ask that waits for an answer. request: canonical JSON. due_ms: when the time for an answer is up."""
+    """An ask that has not been answered yet.
+
+    request: canonical JSON.
+    due_ms: the deadline for the answer.
+    """
 
     id: str
     handler: str
@@ -261,25 +281,35 @@ class OpenAsk:
 
     @property
     def is_undo(self) -> bool:
-        """Whether it is an undo ask, which only worker functions see."""
+        """Whether this is an undo ask. Only worker functions see those."""
         return self.id.startswith(UNDO_PREFIX)
 
 
 ItemId = tuple[int, int, int]
-"""Epoch and index of the command that sent an item, and the item's number in that command. Later items have greater ids."""
+"""The epoch and index of the command that sent an outbox item, and the item's number in that command.
+
+IDs increase over time.
+"""
 
 
 ABSENT, LOST = -1, -2
-"""Instead of a `Code`, what came of an item that did not run: there was no such document; or it is from before a cut of the
-sender's history, and nobody knows any more whether it has run."""
+"""Results that take the place of a `Code` for an undelivered item.
+
+ABSENT: the target document does not exist.
+LOST: the item predates a truncation of the sender's history, so it is unknown whether it was executed.
+"""
 
 
 class Item(Struct, frozen=True, array_like=True, gc=False):
-    """Something that a document sends to another one.
+    """An outbox item: a message that one document sends to another.
 
-    to: the target, `space/key`. channel, payload: the message; without a channel it was taken back. until_ms: when it is taken
-    back by itself, 0 for never. creates: whether the target is created if it never existed. hops: see Exports. cut: whether it
-    is known to be from before a cut of the sender's history. defaults: of the sender's records, see handlers/outbox.py.
+    to: the target, as `space/key`.
+    channel, payload: the message. An empty channel means that the item was cancelled.
+    until_ms: the time at which the item is cancelled automatically, or 0 for never.
+    creates: whether to create the target if it never existed.
+    hops: see `Exports.hops`.
+    cut: whether the item is known to predate a truncation of the sender's history.
+    defaults: the field defaults of the sender's records (see handlers/outbox.py).
     """
 
     id: ItemId
@@ -294,239 +324,259 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Outbox(Protocol):
-    """The items that one document sends to others, in order."""
+    """The ordered queue of messages that one document is sending to other documents."""
 
     def __len__(self) -> int:
-        """How many items are on their way."""
+        """Return the number of items in flight."""
         ...
 
     def first(self, *, alone: bool = True) -> dict[str, Item]:
-        """The first item for each target. Not to be asked within a command. alone: whether no other items come before these.
-        When they are gone, `news` would not know of it.
+        """Return the first item for each target. Must not be called during a command.
+
+        alone: whether no other items precede this outbox's items. If some do, `news` cannot detect when they complete.
         """
         ...
 
     def news(self) -> dict[str, Item | None] | None:
-        """The same for the targets for which something has changed since one of the two was last asked; None for a target to
-        which nothing is on its way any more. None if that is not known: ask for all.
+        """Like `first`, but only for the targets that changed since the last call to `first` or `news`.
+
+        A target maps to None if it has no more items in flight. Returns None if the changes are unknown; call `first` then.
         """
         ...
 
     def all(self) -> tuple[Item, ...]:
-        """All items."""
+        """Return all items."""
         ...
 
     def has(self, item: ItemId) -> bool:
-        """Whether an item is on its way. Cheap: asked for each one."""
+        """Whether an item is in flight. Must be cheap, because it is called for every item."""
         ...
 
 
 class Links(Protocol):
-    """The exports of others that one document follows."""
+    """One document's subscriptions to the exports of other documents."""
 
     @property
     def wanted(self) -> Mapping[str, None]:
-        """The sources that it links to now, each as `space.export/key`; without a space, in the document's own. The same object
-        as long as it has not changed. Cheap: read after every command.
+        """The currently linked sources, each as `space.export/key`. An empty space means the document's own.
+
+        The same object is returned until the set changes. Must be cheap, because it is read after every command.
         """
         ...
 
     @property
     def wakes(self) -> bool:
-        """Whether handlers are told of updates. Then the document gets them also while it is not in memory. Constant."""
+        """Whether updates call handlers, in which case they are delivered even when the document is not in memory. Constant."""
         ...
 
     def received(self, source: str) -> object | None:
-        """What the document keeps of a source; None if nothing has arrived, or if that was cleared away."""
+        """Return the document's copy of a source, or None if no update has arrived or the copy was dropped."""
         ...
 
     def lacks(self, payload: bytes) -> bool:
-        """Whether an update would change what the document has."""
+        """Whether an update would change the document's copy."""
         ...
 
 
 class Merged(Protocol):
-    """An answer that is made of the parts of all shards."""
+    """A query result that is merged from the partial results of all shards."""
 
     def absorb(self, part: bytes) -> None:
-        """Add the part of other documents."""
+        """Merge an encoded partial result that covers other documents."""
         ...
 
     def result(self) -> dict[str, Any]:
-        """The answer in JSON form."""
+        """Return the result in JSON form."""
         ...
 
 
 class Followed(Merged, Protocol):
-    """An answer that is made anew whenever one of its parts is another one."""
+    """The result of a live query, which is rebuilt whenever one of its partial results changes."""
 
     def read(self, part: bytes) -> Any:
-        """A part as `add` takes it, any number of times."""
+        """Decode a partial result into a form that can be passed to `add` any number of times."""
         ...
 
     def add(self, part: Any) -> None:
-        """Add the part of other documents."""
+        """Merge a decoded partial result that covers other documents."""
         ...
 
     def changes(self, before: Self) -> list[dict[str, Any]]:
-        """The JSON Patch that makes this answer of another one to the same question."""
+        """Return the JSON Patch from `before`, an earlier result of the same query, to this result."""
         ...
 
 
 class Total(Followed, Protocol):
-    """An aggregate over some documents.
+    """The value of an aggregate over a set of documents.
 
-    Its result has `documents`: how many are counted; `left_out`: how many others there are that should be, because they have
-    other code, or their export failed; and `value`: the measures by name. Documents that export None are in neither number.
+    Its result has three keys. `documents` is the number of documents included. `left_out` is the number omitted because they
+    run other code or their export failed. `value` holds the measures by name. Documents that export None count toward neither
+    number.
     """
 
     @property
     def spent(self) -> bool:
-        """Whether so many documents have left that the others must be counted again."""
+        """Whether so many documents were removed that the total must be recomputed from the remaining ones."""
         ...
 
     @property
     def left_out(self) -> int:
-        """The same number as in the result. These documents have no rows in indexes either."""
+        """The `left_out` count of the result. These documents have no index rows either."""
         ...
 
     def replace(self, key: str, before: bytes | None, after: bytes | None) -> list[tuple[str, tuple[Any, ...]]]:
-        """Count a document as it is now, instead of as it was. before, after: what `Exports.shown` gave; None if there was no
-        document. Returns what has changed: rows that have come or gone, each with its index, and ("", ()) for the measures.
+        """Replace a document's previous contribution with its current one.
+
+        before, after: results of `Exports.shown`, or None if the document does not exist.
+        Returns the changes: each added or removed row with the name of its index, and ("", ()) if the measures changed.
         """
         ...
 
     def partial(self) -> bytes:
-        """The partial aggregate that `absorb` takes."""
+        """Return the partial aggregate to pass to `absorb`."""
         ...
 
     def page(self, index: str, asked: bytes, who: str) -> bytes:
-        """A page of an index that the aggregate has, for `MergedPage.absorb`. asked: as `Aggregated.page` took it. who:
-        the person, if the page is personal. Raises InvalidRequest or TooLarge.
+        """Return a page of one of the aggregate's indexes, to pass to `MergedPage.absorb`. Raises InvalidRequest or TooLarge.
+
+        asked: the page query, as passed to `Aggregated.page`.
+        who: the caller, if the page is personal.
         """
         ...
 
     def reach(self, index: str, asked: bytes, who: str) -> Reach:
-        """Which rows of `replace` may change that page. Raises the same."""
+        """Return the range of rows whose change (see `replace`) may affect that page. Raises the same errors as `page`."""
         ...
 
 
 class MergedPage(Followed, Protocol):
-    """A page of an index. Its result has the `rows`, and as `next` what the question for the next page has as `after`.
+    """A page of an aggregate's index, merged from the pages of all shards.
 
-    personal: whether it has only documents of the one who asks.
+    Its result has the `rows`, and a cursor `next` to pass as `after` in the query for the next page.
+
+    personal: whether the page contains only the caller's documents.
     """
 
     personal: bool
 
 
 class Aggregated(Protocol):
-    """An aggregate of the documents of a program."""
+    """An aggregate that a program declares over its documents."""
 
     def admits(self, who: Principal) -> bool:
-        """Whether its gate admits a principal. A gate that fails refuses."""
+        """Whether a principal passes the aggregate's gate. A gate that fails denies access."""
         ...
 
     def steps_read(self) -> int:
-        """The steps that the gate has used since the last call."""
+        """Return the steps that the gate has used since the last call."""
         ...
 
     def given(self, shown: bytes | None) -> bytes | None:
-        """A document's export as people may see it, as JSON. None if it takes no part. shown: as in `Total.change`."""
+        """Return a document's export as clients may see it, as JSON, or None if the document is not in the aggregate.
+
+        shown: a result of `Exports.shown`.
+        """
         ...
 
     def tells_more(self, other: Self, shown: bytes) -> bool:
-        """Whether it would tell people more about a document than `other`, its namesake in the code that made `shown`."""
+        """Whether this aggregate would reveal more than `other`, the aggregate of the same name in the code that produced
+        `shown`.
+        """
         ...
 
     def total(self) -> Total:
-        """A new total without documents."""
+        """Return a new, empty total."""
         ...
 
     def page(self, index: str, asked: bytes) -> MergedPage:
-        """A new page without documents. asked: which one, as JSON (see views/indexes.py). Raises InvalidRequest or TooLarge."""
+        """Return a new, empty page for the JSON query `asked` (see views/indexes.py). Raises InvalidRequest or TooLarge."""
         ...
 
 
 class Pending(Protocol):
     """The pending alarms and asks of one document.
 
-    serial: a number that no other one has in this process. It changes when the state is replaced.
+    serial: a number that is unique within this process. It changes when the state is replaced.
     """
 
     serial: int
 
     @property
     def due_ms(self) -> int | None:
-        """The earliest time of an alarm or ask, in Unix milliseconds; None when nothing is pending. Cheap: read after every
-        command.
+        """The earliest deadline of an alarm or ask in Unix milliseconds, or None if nothing is pending.
+
+        Must be cheap, because it is read after every command.
         """
         ...
 
     @property
     def asked(self) -> tuple[str, ...]:
-        """The principals with open asks, sorted. It looks at all of them: read when the document is written."""
+        """The principals with open asks, sorted. This scans all asks, so read it only when writing a checkpoint."""
         ...
 
     def newly_asked(self) -> Iterable[str]:
-        """The principals that may have got asks since the last call. Only the leader calls it, between commands."""
+        """Return the principals that may have received asks since the last call. Only the leader calls it, between commands."""
         ...
 
     def next_ask(self, who: str, after: int) -> tuple[int, OpenAsk | None]:
-        """The first open ask to `who` after the one with this number, or after 0, and its number. If there is none, the highest
-        number of an ask until now. Numbers hold as long as `serial`. Between commands.
+        """Return the sequence number and the first open ask to `who` after number `after` (0 to start).
+
+        If there is none, returns the highest number assigned so far and None. Numbers are valid until `serial` changes. Call
+        only between commands.
         """
         ...
 
     def find_ask(self, id: str) -> OpenAsk | None:
-        """An ask, if it is open."""
+        """Return the ask with this ID if it is open."""
         ...
 
     def due(self, now_ms: int, limit: int) -> list[Due]:
-        """The commands that are due at `now_ms`, earliest first, at most `limit`."""
+        """Return up to `limit` commands that are due at `now_ms`, earliest first."""
         ...
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
-        """The open asks to `who`, oldest first."""
+        """Return the open asks to `who`, oldest first."""
         ...
 
     @property
     def takes_refusals(self) -> bool:
-        """Whether those who are asked can end an ask without an answer. Constant."""
+        """Whether the recipient of an ask can decline it. Constant."""
         ...
 
     def flow_waits(self, error_id: str) -> bool:
-        """Whether a flow waits until a part of it runs that has failed with this error. Between commands."""
+        """Whether a flow is blocked on a segment that failed with this error. Call only between commands."""
         ...
 
     def answer_type(self, ask: str) -> StateType | None:
-        """The type of the answers that an ask takes. None when it is not open, or its handler is gone."""
+        """Return the type of an ask's answer, or None if the ask is not open or its handler no longer exists."""
         ...
 
 
 class Exports(Protocol):
-    """The values that one document gives to others."""
+    """The values that one document publishes to other documents and to aggregates."""
 
     def exported(self, name: str, who: Principal, *, related: bool = True) -> bytes | None:
-        """The value of an export for a document `who`, as canonical JSON. None if it may not have it, if there is no such
-        export, or if the author's code fails. related: whether its space belongs to the same people; an export without `to=`
-        is for these.
+        """Return the value of an export for the document `who`, as canonical JSON.
+
+        Returns None if access is denied, the export does not exist or the author's code fails.
+        related: whether both spaces have the same owners. An export without `to=` is available only in that case.
         """
         ...
 
     def shown(self) -> bytes:
-        """The values for the aggregates of its code: a function of its state. Empty if its code has none."""
+        """Return the values for the aggregates of the document's code, a function of its state. Empty without aggregates."""
         ...
 
     def hops(self, index: int) -> int:
-        """How many updates of links have caused each other up to the command at this index, which is the last one; 0 if none
-        has caused it. The items that documents send pass the number on.
+        """Return the length of the chain of link updates that caused the latest command, at `index`, or 0 if none did.
+
+        Outbox items propagate this count.
         """
         ...
 
 
 class Presence(Protocol):
-    """The Presence field of one document. The leader of the shard has the values."""
+    """The Presence field of one document. The values themselves are held by the shard's leader."""
 
     @property
     def presence_name(self) -> str:
@@ -534,255 +584,276 @@ class Presence(Protocol):
         ...
 
     def presented(self, payload: bytes) -> bytes:
-        """The canonical form of a connection's value. Raises InvalidPayload or TooLarge."""
+        """Return the canonical form of a connection's presence value. Raises InvalidPayload or TooLarge."""
         ...
 
     def sees_presence(self, who: Principal) -> bool:
-        """Whether a viewer may see the values of connections."""
+        """Whether a viewer may see the presence values."""
         ...
 
 
 class Http(Protocol):
-    """The HTTP handlers of one document that read."""
+    """The read-only HTTP handlers of one document."""
 
     def respond(self, who: Principal, request: bytes) -> bytes:
-        """Answer a request; request and answer are JSON (see http/requests.py). The caller has asked the gate. Raises
-        InvalidPayload, TooLarge, UnknownRoute, HandlerRefused, HandlerFailed or BudgetExceeded.
+        """Serve a request. The request and the response are JSON (see http/requests.py). The caller has checked the gate.
+
+        Raises InvalidPayload, TooLarge, UnknownRoute, HandlerRefused, HandlerFailed or BudgetExceeded.
         """
         ...
 
 
 class Blobs(Protocol):
-    """The blobs of one document."""
+    """Read access to the blobs (binary values) that one document's state refers to."""
 
     def blob(self, who: Principal, hash: str, arguments: bytes = b"") -> bytes:
-        """A blob that `Instance.view` shows, as JSON {"hash", "size", "media_type", "data": base64}. Without `data` it is a
-        file whose bytes are beside the document. Raises UnknownBlob, both for a blob that is hidden from `who` and for one that
-        does not exist.
+        """Return a blob that appears in `Instance.view`, as JSON {"hash", "size", "media_type", "data": base64}.
+
+        `data` is absent for a file, whose bytes are stored outside the document. Raises UnknownBlob both if the blob is hidden
+        from `who` and if it does not exist.
         """
         ...
 
     @property
     def takes_files(self) -> bool:
-        """Whether messages may name uploaded files."""
+        """Whether messages may refer to uploaded files."""
         ...
 
     @property
     def files(self) -> Mapping[str, int]:
-        """The files beside the document that its state names: their sizes by hash."""
+        """The sizes of the external files that the state refers to, by hash."""
         ...
 
     def new_files(self) -> Mapping[str, int]:
-        """Those that were named since this was last asked, or the state was loaded. Some may be named no more."""
+        """Return the files first referenced since the last call or since the state was loaded.
+
+        Some may be unreferenced again.
+        """
         ...
 
 
 class Repairs(Protocol):
-    """An operator's changes of one document's state."""
+    """The interface through which an operator patches one document's state."""
 
     def check_repair(self, invocation: Invocation) -> None:
-        """Raise InvalidPatch or TooLarge unless the repair in the payload fits the state. Nothing is changed."""
+        """Raise InvalidPatch or TooLarge unless the repair in the payload applies to the state. Changes nothing."""
         ...
 
     def repair(self, invocation: Invocation) -> Outcome:
-        """Apply a repair that `check_repair` let pass. No author code runs. Raises ApplyHalted only."""
+        """Apply a repair that passed `check_repair`. No author code runs. Raises only ApplyHalted."""
         ...
 
 
 class Instance(Protocol):
-    """One document in memory.
+    """An in-memory document: the state machine that executes commands and serves views.
 
-    A feature that not all documents have is a part: an object, or None for a document without it. Parts are cheap to read, and
-    all but the outbox are constant. A class that inherits from this protocol has the parts that it defines and no others, and
-    waits for no commands.
+    Each optional feature is a property that returns an object, or None if the document does not have the feature. These
+    properties are cheap to read, and all except `outbox` are constant. By default, a subclass has no optional features and
+    `expect` rejects every command.
     """
 
     @property
     def pending(self) -> Pending | None:
-        """Its alarms and asks. None if its class has no handlers for them."""
+        """The pending alarms and asks, or None if the class has no handlers for them."""
         return None
 
     @property
     def connections(self) -> Mapping[str, Principal] | None:
-        """The connections that are present, with their principals, in the order in which they came. None if its class does not
-        take CONNECT_CHANNEL and DISCONNECT_CHANNEL.
+        """The open connections and their principals, in order of arrival.
+
+        None if the class does not handle CONNECT_CHANNEL and DISCONNECT_CHANNEL.
         """
         return None
 
     @property
     def links(self) -> Links | None:
-        """The exports of other documents that it follows. None if its class has no links."""
+        """The subscriptions to other documents' exports, or None if the class has no links."""
         return None
 
     @property
     def outbox(self) -> Outbox | None:
-        """The items that it sends to others. None if it never has."""
+        """The messages being sent to other documents, or None if the document has never sent one."""
         return None
 
     @property
     def exports(self) -> Exports | None:
-        """The values that it gives to others."""
+        """The values that the document publishes."""
         return None
 
     @property
     def presence(self) -> Presence | None:
-        """Its Presence field."""
+        """The document's Presence field."""
         return None
 
     @property
     def http(self) -> Http | None:
-        """Its HTTP handlers."""
+        """The document's HTTP handlers."""
         return None
 
     @property
     def blobs(self) -> Blobs | None:
-        """Its blobs."""
+        """The document's blobs."""
         return None
 
     @property
     def repairs(self) -> Repairs | None:
-        """Takes repairs of its state. None if that has no declared fields."""
+        """The interface for repairs, or None if the state has no declared fields."""
         return None
 
     @property
     def classes_vary(self) -> bool:
-        """Whether the visibility class of a viewer may change while the instance lives."""
+        """Whether a viewer's visibility class may change during the lifetime of the instance."""
         ...
 
     @property
     def rights_revision(self) -> int:
-        """Another number than before when `admits` or `visibility_class` may give something else for somebody. Cheap."""
+        """A number that changes whenever `admits` or `visibility_class` may have changed for any principal. Cheap to read."""
         ...
 
     @property
     def reads_run_code(self) -> bool:
-        """Whether a read may run the author's code, and so take long however small the document is. Constant."""
+        """Whether a read may run author code, and may therefore be slow even for a small document. Constant."""
         return False
 
     @property
     def reads_aborted(self) -> int:
-        """Rises whenever a read is aborted. The view then lacks something that another one at the same position may have."""
+        """A counter of aborted reads. After an abort, a view may omit data that another view at the same position has."""
         return 0
 
     def run(self, invocation: Invocation) -> Outcome:
-        """Run one message or the construction. The gate is asked first: DENIED. Atomic. Raises ApplyHalted only."""
+        """Execute a message or the construction atomically. The outcome is DENIED if the gate denies the sender.
+
+        Raises only ApplyHalted.
+        """
         ...
 
     def expect(self, channel: str, payload: bytes, sender: Principal, now_ms: int) -> None:
-        """Raise unless the document waits for this command. To be called before `fire`.
+        """Raise an error unless the document is expecting this command. Call it before `fire`.
 
-        ALARM_CHANNEL: NotArmed for an alarm that is not pending or not yet due. ANSWER_CHANNEL: AskClosed, NotArmed, or
-        InvalidPayload. CONNECT_CHANNEL and DISCONNECT_CHANNEL: ConnectionUnchanged when the connection is already there, or
-        already gone. LINK_CHANNEL: NotArmed when the document does not link to the source, or has something as new.
-        SENT_CHANNEL: NotArmed for an item that is not on its way. DELIVER_CHANNEL: never.
+        ALARM_CHANNEL: NotArmed if the alarm is not pending or not yet due.
+        ANSWER_CHANNEL: AskClosed, NotArmed or InvalidPayload.
+        CONNECT_CHANNEL, DISCONNECT_CHANNEL: ConnectionUnchanged if the connection was already added or removed.
+        LINK_CHANNEL: NotArmed if the document does not link to the source, or its copy is at least as recent.
+        SENT_CHANNEL: NotArmed if the item is not in flight.
+        DELIVER_CHANNEL: never raises.
         """
         if channel in (CONNECT_CHANNEL, DISCONNECT_CHANNEL):
             raise ConnectionUnchanged
         raise AskClosed if channel == ANSWER_CHANNEL else NotArmed
 
     def fire(self, invocation: Invocation) -> Outcome:
-        """Run the handler of a command that `expect` let pass. Atomic. Raises ApplyHalted only. For DELIVER_CHANNEL the gate is
-        asked as for a message, and the outcome is REJECTED if the code does not take the message.
+        """Atomically run the handler for a command that passed `expect`. Raises only ApplyHalted.
 
-        The alarm or ask is no longer pending afterwards, however the handler ends; `changes` says so. One exception: if the
-        handler refuses an answer, its ask stays open. A new connection is added only if its handler ends in OK.
+        For DELIVER_CHANNEL, the gate is checked as for a message, and the outcome is REJECTED if the code does not accept the
+        message.
+
+        The alarm or ask is consumed regardless of how the handler ends, and `changes` reflects that. The exception is a refused
+        answer, whose ask stays open. A new connection is added only if its handler ends in OK.
         """
-        raise AssertionError("`expect` let nothing pass")
+        raise AssertionError("`expect` rejects every command")
 
     def dump(self) -> bytes:
-        """The state in canonical form: equal states give equal bytes. It includes the retained splices of texts."""
+        """Serialize the state, including the retained splices of Text values. Equal states produce equal bytes."""
         ...
 
     def size_bytes(self) -> int:
-        """The approximate size of `dump()`. Cheap: called after every command."""
+        """Return the approximate size of `dump()`. Must be cheap, because it is called after every command."""
         ...
 
     def admits(self, who: Principal, channel: str = "") -> bool:
-        """Whether the gate admits a principal. A gate that fails refuses.
+        """Whether a principal passes the gate. A gate that fails denies access.
 
-        channel: whether the policy of this message does so too.
+        channel: if set, the principal must also pass this channel's policy.
         """
         ...
 
     def arguments(self, raw: bytes) -> bytes:
-        """The canonical form of arguments for views and windows, `{view: {parameter: value}}` as JSON; b"" when there are
-        none. Raises InvalidArguments.
+        """Return the canonical form of the view and window arguments `{view: {parameter: value}}`, or b"" if there are none.
+
+        Raises InvalidArguments.
         """
         ...
 
     def gate_may_differ(self, changes: list[Any]) -> bool:
-        """Whether the gate may have said something else before one of these changes, about somebody who was asked about now."""
+        """Whether, for a principal just checked, the gate may have decided differently before one of these changes."""
         ...
 
     def visibility_class(self, who: Principal) -> Hashable:
-        """Viewers of one class with equal arguments see the same now, so they share one encoded patch. If `classes_vary`,
-        the class of a viewer may change with the state.
+        """Return the viewer's visibility class. If `classes_vary`, it may change with the state.
+
+        Viewers with the same class and equal arguments currently see the same view, so they share one encoded patch.
         """
         ...
 
     def prepare(self, who: Principal) -> bool:
-        """Do a part of what the next view of `who` takes, in a few milliseconds. Returns whether the rest takes as little. If
-        it does not, other work may come between.
+        """Precompute part of the next view for `who`, spending a few milliseconds.
+
+        Returns whether the remaining work is equally short. If it is not, the caller may do other work before continuing.
         """
         return True
 
     def view(self, who: Principal, arguments: bytes = b"") -> Payload:
-        """The view for `who`, as a canonical JSON object: visible fields and views by name; under `-errors` the ids of
-        members that failed. arguments: as `arguments` returned them.
+        """Return the view for `who` as a canonical JSON object.
+
+        It has the visible fields and views by name, and under `-errors` the error IDs of members that failed.
+        arguments: a result of `arguments`.
         """
         ...
 
     def projection(self, who: Principal, arguments: bytes = b"") -> Projection:
-        """Follow what the visibility class of `who` sees, from the present state on."""
+        """Start tracking the view of the visibility class of `who`, from the current state."""
         ...
 
     def read_failures(self) -> list[ReadFailure]:
-        """The reads that failed since the last call. Bounded; the same failure is reported once."""
+        """Return the reads that failed since the last call. The list is bounded, and each failure is reported once."""
         ...
 
     def steps_read(self) -> int:
-        """The steps that views, policies and gates have used for readers since the last call."""
+        """Return the steps that views, policies and gates have used for reads since the last call."""
         ...
 
     def patch_since(self, changes: list[Any], who: Principal) -> Redacted | None:
-        """A JSON Patch for a viewer who last saw the state before `changes` (consecutive, up to now). None when the changes
-        do not tell enough, because a policy or a view may have changed what is visible: the viewer then gets a whole view.
+        """Return a JSON Patch for a viewer that last saw the state before `changes`, which are consecutive and end at the
+        present.
+
+        Returns None if a policy or view may have changed what is visible. The viewer then needs a full view.
         """
         ...
 
 
 class Projection(Protocol):
-    """The view of one visibility class, followed change by change."""
+    """An incrementally maintained view for one visibility class, a set of viewers that see the same data."""
 
     def advance(self, changes: list[Any], who: Principal | None = None, arguments: bytes | None = None) -> Payload:
-        """A JSON Patch (an array, possibly b"[]") from the state at the previous call to the present one. Changes of a Text
-        are {"op": "splice", "path", "at", "delete", "insert"} with offsets in code points: our one extension of RFC 6902.
+        """Return the JSON Patch (an array, possibly b"[]") from the state at the previous call to the current state.
 
-        who: a viewer of the class; None for the same as before. It must have been of this class before the changes, and
-        still be.
-        arguments: new arguments, None to keep the present ones.
+        A change to a Text is {"op": "splice", "path", "at", "delete", "insert"}, with offsets in code points. This is Moot's
+        only extension of RFC 6902.
+
+        who: a viewer that belongs to the class both before and after the changes, or None to keep the previous viewer.
+        arguments: new arguments, or None to keep the current ones.
         """
         ...
 
     def fork(self) -> Projection:
-        """A second projection at the same state, for viewers who leave the class or change their arguments."""
+        """Copy the projection, for viewers that leave the class or change their arguments."""
         ...
 
     def full(self) -> Payload:
-        """The whole view now, as `Instance.view` would give it."""
+        """Return the full current view, as `Instance.view` would."""
         ...
 
 
 class Answers(Protocol):
-    """Withholds hidden state from the stored answers of one program."""
+    """A filter that removes hidden state from the stored results of one program's commands."""
 
     def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> Redacted:
-        """The answer to a command as its sender may see it."""
+        """Return the answer to a command as its sender is allowed to see it."""
         ...
 
 
 class Program(Protocol):
-    """The document class of one bundle, compiled and checked."""
+    """The compiled and validated document class of one bundle."""
 
     @property
     def code_hash(self) -> bytes:
@@ -794,78 +865,77 @@ class Program(Protocol):
 
     @property
     def answers(self) -> Answers:
-        """What every stored answer passes on its way to a sender."""
+        """The filter that every stored answer passes through before it is returned to a sender."""
         ...
 
     @property
     def aggregates(self) -> Mapping[str, Aggregated]:
-        """The aggregates of its documents, by name."""
+        """The program's aggregates, by name."""
         ...
 
     @property
     def engine(self) -> str:
-        """The name of the engine that runs the code; empty for Python. Nodes whose engines have other names may come to other
-        results. Such code can take long to compile.
+        """The name of the engine that runs the code, or empty for Python.
+
+        Nodes with differently named engines may compute different results. Code for an engine can be slow to compile.
         """
         ...
 
     @property
     def creates_missing(self) -> bool:
-        """Whether the class takes MISSING_CHANNEL: a document is created when a principal comes to a key that never
-        existed.
-        """
+        """Whether the class handles MISSING_CHANNEL, which creates a document on first access to a key that never existed."""
         ...
 
     def public_file(self, payload: bytes) -> bytes:
-        """The answer to an HTTP request for a file that is for everybody. Raises UnknownRoute if there is none."""
+        """Serve an HTTP request for a public static file. Raises UnknownRoute if there is no such file."""
         ...
 
     def lists_to(self, who: Principal) -> bool:
-        """Whether the class lets a principal list the keys of all documents."""
+        """Whether the class allows a principal to list the keys of all documents."""
         ...
 
     def schema(self) -> dict[str, Any]:
-        """Channels with their parameters and refusals, visible fields and views, as JSON Schema."""
+        """Return a JSON Schema of the channels with their parameters and refusals, the visible fields and the views."""
         ...
 
     def check(self, channel: str, payload: bytes) -> bytes:
-        """Validate a payload against the schema of the channel and return its canonical JSON. Deterministic; changes
-        nothing. Raises UnknownChannel, InvalidPayload or TooLarge.
+        """Validate a payload against the channel's schema and return its canonical JSON. Deterministic and free of side
+        effects.
 
-        Replicas run it when they apply a message to a document whose code has changed, so what it takes never changes.
+        Replicas call it when they apply a message to a document whose code has changed, so the set of accepted payloads must
+        never change. Raises UnknownChannel, InvalidPayload or TooLarge.
         """
         ...
 
     def check_sent(self, channel: str, payload: bytes, limits: Limits | None = None) -> bytes:
-        """The same for what a client sent, before it is logged: values may be spelt as other programs write them.
+        """Like `check`, but for a client's payload before it is logged. Also accepts common alternative encodings of values.
 
-        limits: those of the space, for a payload that may have many values. TooLarge if its budget cannot pay for them.
+        limits: the space's limits. Raises TooLarge if the step budget cannot cover decoding the payload's values.
         """
         ...
 
     def new(self, document: DocumentId) -> Instance:
-        """An instance before construction. Its first invocation must be on CONSTRUCT_CHANNEL."""
+        """Return an unconstructed instance. Its first invocation must be on CONSTRUCT_CHANNEL."""
         ...
 
     def load(self, document: DocumentId, state: bytes) -> Instance:
-        """The instance whose `dump()` gave `state`. Raises StorageDamaged when `state` is no such dump."""
+        """Restore an instance from the result of its `dump()`. Raises StorageDamaged if `state` is not a valid dump."""
         ...
 
     def upgrade(
         self, document: DocumentId, state: bytes, before: Program, invocation: Invocation
     ) -> tuple[Instance | None, Outcome]:
-        """Turn a document of the program `before`, whose dump is `state`, into one of this program. The old document is not
-        changed.
+        """Upgrade a document from the program `before` to this program. `state` is its dump; the old instance is not modified.
 
-        The instance is None unless the outcome is OK; then `writes` is a digest of the whole new state. Raises
-        StorageDamaged or ApplyHalted.
+        The returned instance is None unless the outcome is OK, in which case `writes` is a digest of the entire new state.
+        Raises StorageDamaged or ApplyHalted.
         """
         ...
 
 
 class Loader(Protocol):
-    """Compiles bundles, which are canonical bytes (see deploy/bundle.py). The same bytes give the same program."""
+    """A deterministic compiler from a bundle's canonical bytes (see deploy/bundle.py) to a `Program`."""
 
     def load(self, bundle: bytes) -> Program:
-        """Compile a bundle. Raises InvalidBundle with every finding (code, file, line, reason, replacement)."""
+        """Compile a bundle. Raises InvalidBundle with all findings (code, file, line, reason, replacement)."""
         ...

@@ -1,4 +1,7 @@
-"""Reads the source of authors. It is read alike by every supported Python, also what only newer ones know."""
+"""Helpers for parsing and inspecting author source code.
+
+Every supported Python version parses the source identically, including syntax that only newer versions support natively.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorE
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 _TYPE_STATEMENT: Final = re.compile(rb"^([ \t]*)type[ \t]+(\w+[ \t]*=)", re.MULTILINE)
 _BETWEEN: Final = frozenset({tokenize.INDENT, tokenize.DEDENT, tokenize.COMMENT, tokenize.NL, tokenize.ENCODING})
-"""Tokens that may stand before a statement."""
+"""Tokens that may precede a statement."""
 
 
 class _Branches(dict[type[ast.AST], tuple[str, ...]]):
-    """By type, the fields that may hold nodes."""
+    """A cache of the fields that may hold child nodes, by AST node type."""
 
     def __missing__(self, kind: type[ast.AST]) -> tuple[str, ...]:
         plain = _PLAIN_FIELDS | {"value"} if kind is ast.Constant else _PLAIN_FIELDS
@@ -31,14 +34,14 @@ _BRANCHES: Final = _Branches()
 
 
 def parsed(source: bytes, filename: str = "<unknown>") -> ast.Module:
-    """The tree of a module. Raises SyntaxError, ValueError, RecursionError or MemoryError."""
+    """Parse a module. Raises SyntaxError, ValueError, RecursionError or MemoryError."""
     return ast.parse(plain_aliases(source), filename, feature_version=(3, 11))
 
 
 def children(node: ast.AST) -> list[ast.AST]:
-    """The nodes directly below a node, without operators and contexts, which are half of all nodes and say nothing themselves.
+    """Return the direct children of a node, omitting operators and contexts.
 
-    Compiling asks for them many times.
+    Those make up half of all nodes and are never needed on their own. This is a hot path during compilation.
     """
     found: list[ast.AST] = []
     for name in _BRANCHES[type(node)]:
@@ -51,15 +54,15 @@ def children(node: ast.AST) -> list[ast.AST]:
 
 
 def walk(node: ast.AST) -> list[ast.AST]:
-    """A node and all nodes below it, nearer ones first."""
+    """Return a node and all its descendants, in breadth-first order."""
     found = [node]
-    for each in found:  # it grows meanwhile
+    for each in found:  # the list grows during iteration
         found += children(each)
     return found
 
 
 def binding(node: ast.AST) -> str:
-    """The name that this node itself binds, or nothing."""
+    """Return the name that this node binds, or an empty string."""
     match node:
         case ast.Name(id=name, ctx=ast.Store()) | ast.arg(arg=name) | ast.FunctionDef(name=name) | ast.ClassDef(name=name):
             return name
@@ -71,7 +74,7 @@ def binding(node: ast.AST) -> str:
 
 
 def declared_by(statement: ast.stmt) -> list[str]:
-    """The members that a statement of a class declares."""
+    """Return the names of the members that a statement in a class body declares."""
     match statement:
         case ast.FunctionDef(name=name) | ast.AnnAssign(target=ast.Name(id=name)):
             return [name]
@@ -81,55 +84,55 @@ def declared_by(statement: ast.stmt) -> list[str]:
 
 
 def parameters_of(function: _Function) -> list[ast.arg]:
-    """All parameters of a function, in the order of its source."""
+    """Return all parameters of a function, in source order."""
     taken = function.args
     return [each for each in (*taken.posonlyargs, *taken.args, taken.vararg, *taken.kwonlyargs, taken.kwarg) if each]
 
 
 def defaults_of(function: _Function) -> list[ast.expr]:
-    """The defaults of its parameters."""
+    """Return the default values of a function's parameters."""
     return [each for each in (*function.args.defaults, *function.args.kw_defaults) if each]
 
 
 def classes_in(trees: Iterable[ast.Module]) -> list[ast.ClassDef]:
-    """The classes at the top of these modules."""
+    """Return the top-level classes of these modules."""
     return [node for tree in trees for node in tree.body if isinstance(node, ast.ClassDef)]
 
 
 def bases_in(trees: Iterable[ast.Module]) -> dict[str, set[str]]:
-    """By the name of each of these classes, the names of its bases without their modules."""
+    """Map the name of each top-level class to the unqualified names of its bases."""
     return {node.name: {ast.unparse(base).rpartition(".")[2] for base in node.bases} for node in classes_in(trees)}
 
 
 def class_name(node: ast.expr) -> str:
-    """The name of a class without its module and its parameters."""
+    """Return the name of a class without its module and type parameters."""
     return ast.unparse(node).partition("[")[0].rpartition(".")[2]
 
 
 def root_of(node: ast.expr) -> str:
-    """The variable with which an expression begins, as in `before.rows[0].name`; empty if there is none."""
+    """Return the variable at the root of an expression such as `before.rows[0].name`, or an empty string."""
     while isinstance(node, ast.Attribute | ast.Subscript):
         node = node.value
     return node.id if isinstance(node, ast.Name) else ""
 
 
 def is_of_self(node: ast.AST) -> TypeGuard[ast.Attribute]:
-    """Whether this is `self.name`."""
+    """Whether the node has the form `self.name`."""
     return isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "self"
 
 
 def set_on_self(node: ast.AST) -> set[str]:
-    """The attributes of `self` to which code assigns."""
+    """Return the attributes of `self` that the code assigns."""
     return {each.attr for each in walk(node) if is_of_self(each) and isinstance(each.ctx, ast.Store)}
 
 
 def is_special(name: str) -> bool:
-    """Whether a name is like `__dict__`."""
+    """Whether a name is a dunder name, such as `__dict__`."""
     return name.startswith("__") and name.endswith("__")
 
 
 def plain_aliases(source: bytes) -> bytes:
-    """The source with `Price = Decimal` for `type Price = Decimal`, which Python has since 3.12."""
+    """Rewrite the Python 3.12 statement `type Price = Decimal` as `Price = Decimal`."""
     if not _TYPE_STATEMENT.search(source):
         return source
     lines = source.splitlines(keepends=True)
@@ -141,12 +144,12 @@ def plain_aliases(source: bytes) -> bytes:
             if token.type not in _BETWEEN:
                 begins = token.type == tokenize.NEWLINE
     except (tokenize.TokenError, SyntaxError):
-        return source  # parsing it says what is wrong
+        return source  # the parser will report the error
     return b"".join(lines)
 
 
 class Visitor(ast.NodeVisitor):
-    """Visits a tree as `ast.NodeVisitor` does, without operators and contexts."""
+    """An `ast.NodeVisitor` that skips operator and context nodes."""
 
     def generic_visit(self, node: ast.AST) -> None:
         for child in children(node):

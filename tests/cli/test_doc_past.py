@@ -166,7 +166,7 @@ def test_an_impossible_repair_is_refused_before_the_cluster_is_asked(home: Path)
         (fits, "why", ("--expect-position", "here"), "is not a position"),
         ("[", "why", (), "not a JSON array"),
         ("nowhere.json", "why", (), "cannot read"),
-        ("[]", "why", (), "nothing to do"),
+        ("[]", "why", (), "patch is empty"),
     ):
         refused = called("doc", "repair", "table.json", "--patch", patch, "--reason", reason, "--dry-run", *more, cwd=home)
         assert (refused.code, why in refused.err) == (Exit.USAGE, True), (patch, reason, more, refused.err)

@@ -233,7 +233,7 @@ def test_a_project_names_its_document_and_nothing_outside_of_itself(tmp_path: Pa
     assert from_path(project) == from_path(project / "duel.py")
     for wrong in ('"../secret.py"', '"/etc/passwd"', '"none.py"', "1", '""', '"tests"'):
         (project / "pyproject.toml").write_text(f"[tool.moot]\ndocument = {wrong}\n")
-        with pytest.raises(InvalidBundle, match="document is a Python file"):
+        with pytest.raises(InvalidBundle, match="document must be a Python file"):
             from_path(project)
     (project / "pyproject.toml").write_text("[tool.moot\n")
     with pytest.raises(InvalidBundle, match="cannot be read"):

@@ -87,7 +87,9 @@ def test_a_check_tells_apart_what_a_deployment_changes_and_what_it_does_not(caps
 
 
 def test_a_refusal_names_the_command_that_explains_it(tmp_path: Path) -> None:
-    refused = failure_of(InvalidBundle("note.py:3: global: a module must not change; declare a field", first="global"))
+    refused = failure_of(
+        InvalidBundle("note.py:3: global: global variables cannot be assigned; declare a field", first="global")
+    )
     assert refused.next_step == "moot space explain global has an example"
     explained = called("space", "explain", "global", cwd=tmp_path)
     assert explained.code == Exit.DONE
@@ -116,7 +118,7 @@ async def test_a_deployment_asks_before_it_drops_values(
 ) -> None:
     (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
     space = {"name": "note", "code_hash": b"1"}
-    told = 'note.py:8: upgrade: title ends, and documents hold values in it; write was="title" on headline'
+    told = 'note.py:8: upgrade: title was removed, but documents hold values in it; write was="title" on headline'
     judged = {"space": space, "changed": True, "fields_dropped": ["title"], "warnings": [told]}
     node.answers["DeploySpace"] = [judged]
     deploy = ("space", "deploy", "note", "note.py")
@@ -240,7 +242,7 @@ async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(node: Sc
     view = "    @read.view\n    def hand(self, me: Principal) -> str:\n        return str(me)\n"
     head = "from cluster import Document, Principal, anyone, read\nclass Cards(Document):\n    gate = anyone\n"
     (tmp_path / "cards.py").write_text(head + view)
-    warning = "cards.py:5: whoever asks for the view `hand` chooses `me`"
+    warning = "cards.py:5: callers of the view `hand` can choose `me`"
     node.answers["DeploySpace"] = [{"space": {"name": "cards", "code_hash": b"1"}, "changed": True}]
     node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
     node.answers["GetSpace"] = [UnknownSpace("no such space")]

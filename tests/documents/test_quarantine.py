@@ -193,5 +193,5 @@ def test_a_command_that_needs_the_links_is_interrupted_and_ignores_the_quarantin
 
 
 def test_a_runaway_module_is_refused_at_deployment(host):
-    with pytest.raises(InvalidBundle, match="limit of time"):
+    with pytest.raises(InvalidBundle, match="time limit"):
         loaded(ROOM + "READY = slow('', '')\n")

@@ -190,6 +190,6 @@ def test_a_version_without_a_needed_hook_is_refused_and_failed_upgrades_are_list
                 path.write_text(BELL.replace("version=1", "version=2").replace("ring", "strike"))
                 waits = await run_moot(live, "space", "deploy", "bell", str(path))
                 assert waits.code == Exit.REFUSED
-                assert "handler ring is gone, and something pending names it" in waits.json["error"]["message"]
+                assert "handler ring was removed" in waits.json["error"]["message"]
 
     asyncio.run(scenario())

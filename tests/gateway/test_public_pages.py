@@ -125,7 +125,7 @@ async def test_a_page_tells_its_script_what_made_it(stranger: SecureBrowser) -> 
     ("source", "said"),
     [
         (SOURCE.replace("index.html", "none.html"), "has no file static/none.html"),
-        (SOURCE.replace('"/feed"', '"/"'), "are both the page"),
+        (SOURCE.replace('"/feed"', '"/"'), "page= conflicts with"),
     ],
 )
 def test_a_page_that_is_none_is_refused_with_its_place(source: str, said: str) -> None:

@@ -234,7 +234,7 @@ def test_the_state_is_what_the_document_will_have_though_the_new_code_refuses_it
     lived._run("send", "add", {"cents": 250}, ALICE)
     lived._run("send", "count", {}, ALICE)
     assert told(lived.under(TILL_IN_EUROS)) == [
-        ("1.2", "message", "add", "OK", "INVALID_PAYLOAD: add needs 'amount'"),
+        ("1.2", "message", "add", "OK", "INVALID_PAYLOAD: add requires the parameter 'amount'"),
         ("1.3", "state", "total", "250", '"2.5"'),
     ]
 

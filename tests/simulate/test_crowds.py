@@ -71,7 +71,7 @@ def test_an_alarm_with_more_messages_than_there_is_ever_room_for_fails_once() ->
     made.advance(timedelta(minutes=1))
     assert heard(ear) == []
     [error] = made.errors
-    assert error.endswith(f"BudgetExceeded: the limit of outbox was reached: {ROOM.outbox_bytes_max}")
+    assert error.endswith(f"BudgetExceeded: the outbox limit was reached: {ROOM.outbox_bytes_max}")
 
 
 def test_documents_of_another_class_of_the_bundle_hear_it_though_the_test_creates_none() -> None:

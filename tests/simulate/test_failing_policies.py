@@ -121,7 +121,7 @@ def test_the_line_is_told_once_for_a_crowd_that_adds(file: Path) -> None:
 def test_a_policy_that_says_no_is_no_error(tmp_path: Path, file: Path) -> None:
     (tmp_path / "strict.py").write_text(SOURCE.replace('return self.check("allow")', "return False"))
     stage = load(tmp_path / "strict.py").simulate(by="ann@acme")
-    with pytest.raises(PermissionDenied, match="policy of this handler says no"):
+    with pytest.raises(PermissionDenied, match="`allow` policy denied"):
         stage.visitor("ann@acme").act()
     assert stage.errors == []
 

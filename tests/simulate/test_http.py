@@ -107,7 +107,7 @@ def test_other_code_takes_requests_at_once_and_what_it_does_not_take_is_unknown(
     ann = ann_box.visitor(ANN)
     ann_box.deploy(box(SECOND, tmp_path))
     assert ann.http.post("/secrets", json={"words": "x"}).json == 103
-    with pytest.raises(InvalidBundle, match="nothing takes POST /secrets any more"):
+    with pytest.raises(InvalidBundle, match="POST /secrets was removed"):
         ann_box.deploy(box(GONE, tmp_path))
     ann_box.deploy(box(GONE, tmp_path), force=True)
     with pytest.raises(UnknownRoute):
@@ -209,7 +209,7 @@ def test_whom_the_gate_admits_and_a_policy_refuses_is_told_which_of_them_it_was(
     made = box(GUARDED, tmp_path).simulate(by=ANN)
     ben = made.visitor(BEN)
     for ask in (lambda: ben.http.get("/text"), lambda: ben.http.put("/text", body=b"x"), ben.lock):
-        with pytest.raises(PermissionDenied, match="admits you, but the `allow` policy") as refused:
+        with pytest.raises(PermissionDenied, match="`allow` policy") as refused:
             ask()
         assert refused.value.details["by"] == "allow"
     with pytest.raises(PermissionDenied, match="does not let you delete it"):

@@ -92,7 +92,7 @@ def test_other_code_is_deployed_as_in_a_cluster(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(code.replace("def add(", "def raise_by("))
     counter = TestKit(load(example("counter")))
     of = ask(counter, "simulate", path=str(tmp_path / "counter.py"))["ok"]
-    assert "raise_by is gone" in ask(counter, "deploy", of=of)["error"]["message"]
+    assert "raise_by was removed" in ask(counter, "deploy", of=of)["error"]["message"]
     assert ask(counter, "deploy", of=of, force=True) == {"ok": None}
     assert "ok" in ask(counter, "send", of=of, who=ANN, name="add", args={"amount": 1})
 

@@ -119,10 +119,10 @@ def test_wrong_parameters_fail_where_they_are_written() -> None:
     ann, _ = purses()
     with pytest.raises(HandlerFailed):
         ann.visitor("eve@acme").pay_too_little(to="bob")
-    assert "receive needs 'coins'" in ann.errors[0]
+    assert "receive requires the argument 'coins'" in ann.errors[0]
     with pytest.raises(HandlerFailed):
         ann.visitor("eve@acme").pay_number()
-    assert "the key of a document is a text or a Principal, not int" in ann.errors[1]
+    assert "Principal, not int" in ann.errors[1]
 
 
 def test_a_principal_stands_for_the_document_with_its_text() -> None:
@@ -163,7 +163,7 @@ def test_nothing_can_be_sent_to_documents_of_the_system() -> None:
     giver = Giver.simulate()
     with pytest.raises(HandlerFailed):
         giver.visitor("eve@acme").report()
-    assert "documents send nothing to the space system" in giver.errors[0]
+    assert "cannot send messages to the space system" in giver.errors[0]
 
 
 def test_what_a_deleted_document_sent_arrives_and_only_operators_hear_of_it() -> None:

@@ -95,7 +95,7 @@ def test_a_hook_runs_once(define: Define) -> None:
             second("stars: int = field.public(0)", "stars: float = field.public(0.0)"),
             "field stars: the type changed from int to float",
         ),
-        (second("def star(self, ctx: Command)", "def star(self, ctx: Command, by: int)"), "star needs by now"),
+        (second("def star(self, ctx: Command)", "def star(self, ctx: Command, by: int)"), "star now requires by"),
     ],
 )
 def test_what_a_cluster_would_refuse_is_refused_and_the_old_code_goes_on(define: Define, source: str, told: str) -> None:
@@ -172,7 +172,7 @@ def test_a_version_without_the_handler_of_an_armed_alarm_is_refused(define: Defi
     if not kept_in_memory:
         board.restart()
     later = define(BELL.replace("version=1", "version=2").replace("ring", "strike")).Board
-    with pytest.raises(InvalidBundle, match="armed: handler ring is gone, and something pending names it"):
+    with pytest.raises(InvalidBundle, match="armed: handler ring was removed"):
         board.deploy(later)
     board.advance(timedelta(hours=2))
     assert alice.view() == {"rung": ["first"]}
@@ -185,7 +185,7 @@ def test_a_version_without_the_handler_of_an_armed_alarm_is_refused(define: Defi
 def test_an_alarm_whose_arguments_would_not_fit_is_refused(define: Define) -> None:
     board = define(BELL).Board.simulate()
     later = BELL.replace("version=1", "version=2").replace("what: str", "what: int").replace('"first")', "1)")
-    with pytest.raises(InvalidBundle, match=r"ring\.what: it was str and is int"):
+    with pytest.raises(InvalidBundle, match=r"ring\.what: .* str to int"):
         board.deploy(define(later.replace("append(what)", "append(str(what))")).Board)
 
 

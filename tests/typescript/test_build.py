@@ -239,7 +239,7 @@ def test_documents_and_their_records_are_upgraded_in_place(installed: Path) -> N
         ann.order(number=number)
     (made / "note.ts").write_text(NEW)
     second = load(made)
-    with pytest.raises(InvalidBundle, match=r"^note.ts:5: message: message order is gone: .* with { force: true }$"):
+    with pytest.raises(InvalidBundle, match=r"^note.ts:5: message: message order was removed: .* with { force: true }$"):
         note.deploy(second)
     note.deploy(second, force=True)
     ann.star()
@@ -367,7 +367,7 @@ def test_what_is_missing_is_named(installed: Path, tmp_path: Path) -> None:
     made = project(tmp_path, "auction")
     with pytest.raises(InvalidBundle, match="are not installed: npm install"):
         build(made)
-    with pytest.raises(InvalidBundle, match="is not built: moot wasm build"):
+    with pytest.raises(InvalidBundle, match="run moot wasm build"):
         from_path(made)
     library = tmp_path / SCRIPT.parent
     shutil.copytree(installed / SCRIPT.parent, library)

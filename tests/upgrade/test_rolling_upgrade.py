@@ -110,7 +110,7 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
 
             await soon(releases_are_shown)
             if known < FORMAT:
-                with pytest.raises(InvalidBundle, match=rf"upgrade all nodes|format {FORMAT} is not known"):
+                with pytest.raises(InvalidBundle, match=rf"upgrade all nodes|format {FORMAT} is not (known|supported)"):
                     await live.deploy("newer", SHOWCASE)
             else:
                 await live.deploy("newer", SHOWCASE)

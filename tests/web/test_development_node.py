@@ -155,7 +155,7 @@ def test_a_save_that_drops_values_names_them(tmp_path: Path) -> None:
     save(path, "Lobby")
     node.look_at_files()
     assert printed == [
-        "game.py:5: upgrade: number ends, and documents hold values in it; if it has another name now, "
+        "game.py:5: upgrade: number was removed, but documents hold values in it; if it was renamed, "
         'write was="number" on count\n'
     ]
 

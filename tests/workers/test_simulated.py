@@ -172,7 +172,7 @@ def test_an_answer_that_comes_late_or_is_refused_is_undone_until_that_succeeds()
 
 @pytest.mark.parametrize(
     ("answer", "cause"),
-    [(object(), "has no JSON form"), ({"id": 17}, "the answer that paid takes"), (Receipt("x" * 1_100_000), "bytes")],
+    [(object(), "has no JSON form"), ({"id": 17}, "invalid answer for paid"), (Receipt("x" * 1_100_000), "bytes")],
     ids=["no JSON form", "wrong type", "too large"],
 )
 def test_an_answer_that_cannot_be_delivered_ends_the_question_and_is_undone_with_its_value(answer: Any, cause: str) -> None:
@@ -269,6 +269,6 @@ def test_a_wrong_answer_and_a_request_of_no_type_are_told(capsys: pytest.Capture
     shop = Shop.simulate()
     shop.workers(charge)
     shop.visitor("ann@acme").buy(cents=5)
-    assert "could not be delivered: the answer that paid takes" in capsys.readouterr().out
+    assert "could not be delivered: invalid answer for paid" in capsys.readouterr().out
     shop.visitor("ann@acme").send_off()
     assert "no function takes what shop/document asks: {'to': 'ann@acme'}" in capsys.readouterr().out

@@ -1,21 +1,21 @@
-"""What an author declares with a document class.
+"""The API for declaring a document class, and the code that reads and validates declarations.
 
-document.py        what authors write: Document, and the namespaces on, read and field
-class_reader.py    reads a class: every handler, field, policy and view, or every reason why not
-class_source.py    what only the source of a class says
-declaration.py     Declaration: the result
-channels.py        a handler with the JSON Schema of its parameters; views and exports
-refusals.py        what a refusal carries to the caller
-links.py           values that other documents export
-messages.py        messages of other classes, as a document sends them
-newer_values.py    reads what newer code of another space has exported or sent
-aggregates.py      what all documents of a class export, added up
-policies.py        resolves the policy that a declaration names, as Python resolves a method
-policy_signatures.py  checks that a policy expects what it is called with
-overrides.py       finds overrides of fields and handlers that would show more than they seem to
-stateless_gate.py  gates that are asked about no document
-presence.py        Presence fields: what connections show each other
-sent_tables.py     warns of tables in what is sent
-schema.py          the JSON Schema of a whole class, for clients and generated stubs
-compatibility.py   what changes between two versions of a class, and what needs an upgrade hook
+document.py           the author API: Document, and the namespaces on, read and field
+class_reader.py       reads a class's handlers, fields, policies and views, and collects all errors
+class_source.py       facts about a class that only its source code reveals
+declaration.py        Declaration: the result of reading a class
+channels.py           handlers with the schemas of their parameters; views and exports
+refusals.py           serializes the arguments of refusals for the caller
+links.py              subscriptions to the exports of other documents
+messages.py           builds the messages that a document sends to other documents
+newer_values.py       decodes exports and messages from newer code in another space
+aggregates.py         queries that combine the exports of all documents of a class
+policies.py           resolves overridden policies, as Python resolves methods
+policy_signatures.py  validates the parameters of policies
+overrides.py          detects overrides of fields and handlers that expose more than they appear to
+stateless_gate.py     gates that are evaluated without a document
+presence.py           Presence fields: ephemeral values that connections share
+sent_tables.py        detects tables in the types of messages and results
+schema.py             the JSON Schema of a class, for clients and generated stubs
+compatibility.py      compares two versions of a class and determines what needs an upgrade hook
 """

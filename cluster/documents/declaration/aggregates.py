@@ -1,4 +1,4 @@
-"""`Aggregate` and `measure`: what all documents of a space export, added up.
+"""`Aggregate` and `measure`: queries that combine the exports of all documents in a space.
 
     class Leaderboard(Aggregate, source=Game.result):
         gate = anyone
@@ -6,7 +6,8 @@
         games = measure.count()
         best = measure.top(10, by="points")
 
-An aggregate is in the bundle of its documents. It has no state: leaders add up what their documents export, and clients ask.
+An aggregate is deployed in the same bundle as its documents. It has no state of its own: each shard leader combines the exports
+of its documents, and clients query the result.
 """
 
 from __future__ import annotations
@@ -51,11 +52,11 @@ if TYPE_CHECKING:
     from cluster.documents.declaration.channels import Export
 
 AGGREGATES_MAX: Final = 16
-"""Aggregates of one document class."""
+"""Maximum number of aggregates per document class."""
 MEASURES_MAX: Final = 32
-"""Measures of one aggregate."""
+"""Maximum number of measures per aggregate."""
 TOP_MAX: Final = 1000
-"""Documents that `measure.top` may give."""
+"""Maximum number of documents that `measure.top` can return."""
 
 _SUMMED: Final = (IntType, DecimalType)
 _ORDERED: Final = (IntType, DecimalType, FloatType, StrType, DateType, DatetimeType, TimedeltaType)
@@ -66,8 +67,10 @@ _NAMING: Final = (StrType, IntType, BoolType, PrincipalType, EnumType, LiteralTy
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """A measure as its author writes it. of: what `group` measures of each group. disclose: whether it may tell a field that is
-    not public.
+    """The declaration of a measure, such as `measure.sum("points")`, before it is validated against the export's type.
+
+    of: the measure that `group` computes for each group.
+    disclose: whether the measure may reveal a non-public field.
     """
 
     kind: Literal["count", "sum", "min", "max", "top", "group", "index"]
@@ -80,7 +83,7 @@ class Declared:
 
 @dataclass(frozen=True, slots=True)
 class DeclaredIndex:
-    """An index as its author writes it."""
+    """The declaration of an aggregate's index, before it is validated against the export's type."""
 
     by: tuple[str, ...]
     of: str
@@ -171,10 +174,13 @@ class Aggregate:
 
 @dataclass(slots=True, eq=False, repr=False)
 class AggregateDeclaration:
-    """An aggregate as it was read. See runtime.Aggregated.
+    """A validated aggregate. Implements `runtime.Aggregated`.
 
-    export: the name of its source. kinds: the types of its fields that are used. measures: make a new measure each. indexes:
-    what they are ordered by. outlets: the ways in which it tells of single documents, see `_outlets`.
+    export: the name of the source export.
+    kinds: the types of the exported fields that it uses.
+    measures: a factory for each measure.
+    indexes: the sort order of each index.
+    outlets: the ways in which it reveals data of individual documents (see `_outlets`).
     """
 
     name: str
@@ -199,7 +205,7 @@ class AggregateDeclaration:
         try:
             value = canonical_json.decode(shown or b"{}").get(self.export)
             return None if value is None else canonical_json.encode(self.show(value))
-        except (LookupError, TypeError, ValueError, InvalidName):  # older code has made it
+        except (LookupError, TypeError, ValueError, InvalidName):  # the value was produced by older code
             return None
 
     def tells_more(self, other: AggregateDeclaration, shown: bytes) -> bool:
@@ -218,8 +224,8 @@ class AggregateDeclaration:
     def page(self, index: str, asked: bytes) -> MergedPage:
         """See runtime.Aggregated."""
         if index not in self.indexes:
-            known = ", ".join(self.indexes) or "none at all"
-            raise InvalidRequest(f"{self.name} has no index {index[:64]!r}, but {known}")
+            known = ", ".join(self.indexes) or "(no indexes)"
+            raise InvalidRequest(f"{self.name} has no index {index[:64]!r}; available: {known}")
         return MergedPage(self.indexes[index], asked)
 
 
@@ -231,21 +237,24 @@ def read_aggregates(
     semantics: int,
     listing: StatelessGate | None,
 ) -> dict[str, AggregateDeclaration]:
-    """Those of the bundle's aggregates that add up what `cls` exports. refuse: is told of each thing that does not fit."""
+    """Read the bundle's aggregates over the exports of `cls`. `refuse` is called for each error."""
     found = {}
     for each in classes:
         source, name = each._moot_source, each.__name__
         if not inspect.isfunction(source) or not any(mark.kind == "export" for mark in marks_of(source)):
-            refuse(each, "aggregate", f"the source of {name} is no export", "name an @read.export: source=Game.result")
+            refuse(each, "aggregate", f"the source of {name} is not an export", "name an @read.export: source=Game.result")
             continue
         if not any(getattr(kind, source.__name__, None) is source for kind in cls.__mro__):
-            continue  # it is about other documents of the bundle
+            continue  # it aggregates another document class of the bundle
         export = next((export for export in exports if export.name == source.__name__), None)
         gate = _gate_of(each, refuse, semantics)
         declared = {name: value for name, value in vars(each).items() if isinstance(value, Declared | DeclaredIndex)}
         if not 1 <= len(declared) <= MEASURES_MAX:
             refuse(
-                each, "aggregate", f"{name} has {len(declared)} measures", f"write 1 to {MEASURES_MAX}: games = measure.count()"
+                each,
+                "aggregate",
+                f"{name} has {len(declared)} measures",
+                f"declare 1 to {MEASURES_MAX}: games = measure.count()",
             )
         kinds: dict[str, StateType] = {}
         measures, indexes = {}, {}
@@ -258,20 +267,22 @@ def read_aggregates(
                         _check_public(one, export.type)  # type: ignore[union-attr]
                     measures[measured] = _made(one, export.type, kinds)  # type: ignore[union-attr]
             except ValueError as error:
-                refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a field that the export has for it")
+                refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a suitable field of the export")
         if gate is not None and export is not None:
             asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type, viewing=True)
             outlets = _outlets(declared.values(), asked, listing)
             found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show, outlets)
     if len(found) > AGGREGATES_MAX:
-        refuse(cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "put several measures into one")
+        refuse(
+            cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "combine their measures in fewer aggregates"
+        )
     return found
 
 
 def _outlets(
     declared: Iterable[Declared | DeclaredIndex], gate: StatelessGate, listing: StatelessGate | None
 ) -> frozenset[object]:
-    """What an aggregate tells of single documents, and to whom. Counts and sums of public fields single out none."""
+    """Return how, and to whom, an aggregate reveals individual documents. Counts and sums of public fields reveal none."""
     measures = [one for one in declared if isinstance(one, DeclaredIndex) or one.kind not in ("count", "sum") or one.disclose]
     audiences = {
         "anyone asks": gate.is_open,
@@ -286,11 +297,11 @@ def _gate_of(
 ) -> Callable[..., bool] | None:
     gates = [value for value in vars(cls).values() if any(mark.kind == "gate" for mark in marks_of(value))]
     if len(gates) != 1:
-        refuse(cls, "gate", f"{cls.__name__} does not say who may ask for it", "write `gate = anyone`, or one @read.gate")
+        refuse(cls, "gate", f"{cls.__name__} has no gate", "write `gate = anyone`, or one @read.gate")
         return None
     gate: Callable[..., bool] = gates[0]
     if len(inspect.signature(gate).parameters) != 2:
-        refuse(gate, "signature", "it takes (self, who: Principal)", "change its parameters")
+        refuse(gate, "signature", "the signature must be (self, who: Principal)", "change its parameters")
     gate, problem = resolve_policy(cls, gate, semantics)
     if problem is not None and problem.refuses and semantics >= RESOLVING_SEMANTICS:
         refuse(problem.where, "policy", problem.reason, problem.replacement)
@@ -298,18 +309,19 @@ def _gate_of(
 
 
 def _check_public(declared: Declared, exported: StateType) -> None:
-    """Raises ValueError if a measure would tell a field that is not public, and its author does not say so."""
+    """Raise ValueError if a measure would reveal a non-public field without `disclose=True`."""
     kind, by = exported.without_none, declared.by
     if isinstance(kind, MembersType) and by in kind.fields and not (declared.disclose or is_public(kind, by)):
-        told = f"{declared.kind} cannot use {by}: it is not public, and whoever asks again and again could find out its values"
-        raise ValueError(f"{told}. If everybody who may ask may know them, write disclose=True")
+        told = f"{declared.kind} cannot use {by}: it is not public, and repeated queries could reveal its values"
+        raise ValueError(f"{told}. If every caller of the aggregate may see them, write disclose=True")
     if declared.of is not None:
         _check_public(declared.of, exported)
 
 
 def _made(declared: Declared, exported: StateType, kinds: dict[str, StateType]) -> Callable[[], Measure]:
-    """What makes a measure of a declared one. kinds: gets the types of the fields that it uses. Raises ValueError if the
-    exported type has nothing for it.
+    """Return a factory for a declared measure, and add the types of the fields that it uses to `kinds`.
+
+    Raises ValueError if the exported type has no suitable field.
     """
     by = declared.by
     if declared.kind in ("count", "sum"):
@@ -326,12 +338,12 @@ def _made(declared: Declared, exported: StateType, kinds: dict[str, StateType]) 
 
 
 def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[str, StateType]) -> Order:
-    """What an index is ordered by. See `_made`."""
+    """Return the sort order of an index. `kinds` and errors are as in `_made`."""
     fields: dict[str, StateType] = {}
     for by in declared.by:
         kinds[by] = _kind_of(Declared("index", by), exported, _SORTED)
         if not is_public(exported.without_none, by):
-            raise ValueError(f"index cannot use {by}: it is not public, and whoever asks for pages could find out its value")
+            raise ValueError(f"index cannot use {by}: it is not public, and page queries could reveal its values")
         fields[by] = kind = kinds[by].without_none
         if isinstance(kind, LiteralType) and len({type(option) for option in kind.options.values()}) > 1:
             raise ValueError(f"index cannot use {kind.name}: values of different types have no order")
@@ -353,7 +365,7 @@ def _amount(declared: Declared, exported: StateType, kinds: dict[str, StateType]
 
 
 def _kind_of(declared: Declared, exported: StateType, allowed: tuple[type[StateType], ...]) -> StateType:
-    """The type of the field that a measure names. It may be optional."""
+    """Return the type, possibly optional, of the field that a measure uses."""
     kind = exported.without_none
     if declared.by:
         if not isinstance(kind, MembersType) or declared.by not in kind.fields:

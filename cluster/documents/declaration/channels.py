@@ -1,7 +1,7 @@
-"""A handler with the schema of its parameters and result (`Channel`), and the declarations of views, exports and policies.
+"""`Channel`, a handler with the schema of its parameters and result, and the declarations of views, exports and policies.
 
-Invariant: `arguments` can read whatever `canonical` returned. A payload has one canonical form, with its members in the
-order of the handler's parameters.
+Invariant: `arguments` can decode anything that `canonical` returns. Each payload has exactly one canonical form, whose members
+are in the order of the handler's parameters.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ _NONE: Final = NoneType("None")
 NO_CONTEXT: Final = nullcontext()
 
 Refuse = Callable[[str, str, str], None]
-"""Reports why a part of a class is refused: takes (code, reason, replacement)."""
+"""A callback that reports a finding about a class member: (code, reason, replacement)."""
 
 
 @dataclass(slots=True, frozen=True)
 class Parameter:
-    """One parameter of a handler: a member of the payload."""
+    """A handler parameter, which corresponds to one member of the JSON payload."""
 
     name: str
     type: StateType
@@ -45,7 +45,7 @@ class Parameter:
 
 
 def members_schema(parameters: tuple[Parameter, ...], definitions: dict[str, Any]) -> dict[str, Any]:
-    """JSON Schema of an object with a member for each parameter."""
+    """Return the JSON Schema of an object with one member per parameter."""
     return {
         "type": "object",
         "properties": {one.name: one.type.json_schema(definitions) for one in parameters},
@@ -55,13 +55,13 @@ def members_schema(parameters: tuple[Parameter, ...], definitions: dict[str, Any
 
 
 class Channel:
-    """One handler, and the schema of what it takes and returns.
+    """A handler, together with the types of its parameters and result.
 
-    gated: whether the gate is asked before it runs.
-    redactor: hides private fields of records in the result; None when there are none.
-    show: gives the JSON form of a result for which there is no redactor.
-    takes_files: whether parameters may name uploaded files.
-    viewing: whether it is a read, and not a command (see `RecordType.visibility_of`).
+    gated: whether the gate is checked before the handler runs.
+    redactor: removes private record fields from the result. None if there are none.
+    show: converts a result to JSON form if there is no redactor.
+    takes_files: whether parameters may refer to uploaded files.
+    viewing: whether the handler is a read rather than a command (see `RecordType.visibility_of`).
     """
 
     __slots__ = (
@@ -103,7 +103,7 @@ class Channel:
         self._sent = {parameter.name: sent_form(parameter.type) for parameter in parameters}
 
     def canonical(self, given: dict[str, object], payload: bytes) -> bytes:
-        """The canonical bytes of a decoded payload. Raises InvalidPayload."""
+        """Validate a decoded payload and return its canonical bytes. Raises InvalidPayload."""
         members = {}
         for parameter in self.parameters:
             name = parameter.name
@@ -114,22 +114,23 @@ class Channel:
                 except (TypeError, ValueError, InvalidName) as error:
                     raise InvalidPayload(f"{self.name or 'construct'}.{name}: {error}") from None
             elif parameter.required:
-                raise InvalidPayload(f"{self.name or 'construct'} needs {name!r}", parameters="other")
+                raise InvalidPayload(f"{self.name or 'construct'} requires the parameter {name!r}", parameters="other")
         if len(members) != len(given):
             unknown = sorted(set(given) - self._known)
-            raise InvalidPayload(f"{self.name or 'construct'} knows no {unknown[0]!r}", parameters="other")
+            raise InvalidPayload(f"{self.name or 'construct'} has no parameter {unknown[0]!r}", parameters="other")
         return canonical_json.encode(members)
 
     def respelled(self, given: dict[str, object]) -> bytes:
-        """A payload that `canonical` did not take, decoded loosely, with the values as it reads them. Raises InvalidPayload,
-        which names the parameter.
+        """Convert the values of a leniently decoded payload, which `canonical` rejected, to the forms that it accepts.
+
+        Raises InvalidPayload, which names the parameter.
         """
         types = {parameter.name: parameter.type for parameter in self.parameters}
         members = {}
         for name, value in given.items():
             kind = types.get(name)
             if kind is None:
-                raise InvalidPayload(f"{self.name or 'construct'} knows no {name!r}", parameters="other")
+                raise InvalidPayload(f"{self.name or 'construct'} has no parameter {name!r}", parameters="other")
             try:
                 members[name] = respelled(kind, value)
                 kind.from_json(members[name])
@@ -138,7 +139,7 @@ class Channel:
         return canonical_json.encode(members)
 
     def without_unknown(self, payload: bytes, defaults: Defaults) -> bytes:
-        """What another document sent, without what its records have by default and those here do not know."""
+        """Strip a message from another document of record fields that are unknown here and have the sender's default value."""
         types = {parameter.name: parameter.type for parameter in self.parameters}
         given = canonical_json.decode(payload).items()
         return canonical_json.encode(
@@ -146,7 +147,7 @@ class Channel:
         )
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
-        """The handler's arguments, from canonical bytes."""
+        """Decode the handler's arguments from a canonical payload."""
         if payload == b"{}" or not self.parameters:
             return {}
         given = _paid(payload)
@@ -158,7 +159,7 @@ class Channel:
         return given
 
     def schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
-        """JSON Schema of parameters and result."""
+        """Return the JSON Schema of the parameters and the result."""
         return {
             "parameters": members_schema(self.parameters, definitions),
             "result": {"type": "null"} if self.result is None else self.result.json_schema(definitions),
@@ -166,9 +167,7 @@ class Channel:
 
 
 def _paid(payload: bytes) -> dict[str, Any]:
-    """Decode canonical bytes, and pay for what converting the values takes. Code before format 3 does so for nothing. Raises
-    Exhausted.
-    """
+    """Decode a canonical payload and charge for converting its values. Free before format 3. Raises Exhausted."""
     given: dict[str, Any] = canonical_json.decode(payload)
     if METER.semantics >= 3 and len(payload) >= canonical_json.SMALL_BYTES:
         charge(canonical_json.conversion_steps(given))
@@ -176,20 +175,20 @@ def _paid(payload: bytes) -> dict[str, Any]:
 
 
 class Answering(Channel):
-    """An @on.answer handler. Its one parameter is a Maybe: the answer, or nothing when time was up."""
+    """An @on.answer handler. Its only parameter is a Maybe that holds the answer, or is empty if there was none."""
 
     __slots__ = ()
 
     def check(self, given: dict[str, object]) -> None:
-        """Raise InvalidPayload when `value` is present and not of the handler's type."""
+        """Raise InvalidPayload if `value` is present and does not match the handler's type."""
         try:
             if "value" in given:
                 self.parameters[0].type.from_json(given["value"])
         except (TypeError, ValueError, InvalidName) as error:
-            raise InvalidPayload(f"the answer that {self.name} takes: {error}") from None
+            raise InvalidPayload(f"invalid answer for {self.name}: {error}") from None
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
-        """The handler's argument, from {"ask", "value"}. Without `value` the time was up."""
+        """Decode the handler's argument from {"ask", "value"}. `value` is absent if there was no answer."""
         given = _paid(payload)
         parameter = self.parameters[0]
         if "value" not in given:
@@ -205,10 +204,10 @@ class Answering(Channel):
 
 @dataclass(slots=True, frozen=True)
 class View:
-    """A view of the author.
+    """A computed value that a @read.view method adds to a document's view.
 
-    per_viewer: whether it takes `who`, and so differs between viewers.
-    parameters: the arguments that viewers give.
+    per_viewer: whether the method takes `who`, so that the value differs between viewers.
+    parameters: the arguments that viewers supply.
     """
 
     name: str
@@ -220,9 +219,9 @@ class View:
 
 @dataclass(slots=True, frozen=True)
 class Export:
-    """A value for other documents, computed from the state alone.
+    """A value that a document computes from its state alone and publishes to other documents.
 
-    to: the policy that admits more than the spaces of the same owners.
+    to: the policy that decides which documents receive it. By default, only spaces with the same owners do.
     """
 
     name: str
@@ -233,9 +232,9 @@ class Export:
 
 @dataclass(slots=True, frozen=True)
 class Guarded:
-    """A field behind a policy.
+    """A field whose visibility is controlled by a policy.
 
-    by_row: the field is a table, and the policy is asked for each row.
+    by_row: whether the field is a table whose policy is evaluated for each row.
     """
 
     name: str
@@ -244,7 +243,7 @@ class Guarded:
 
 
 class Adding:
-    """The handler of a Tally with `add=`: clients add to the field by a message."""
+    """The built-in handler through which clients increment a Tally that is declared with `add=`."""
 
     __slots__ = ("_answers", "_name")
 
@@ -260,7 +259,10 @@ class Adding:
 
 
 class HiddenTally(Channel):
-    """The channel of a Tally that some viewer may not see. Senders get null instead of the sum (see views/answers.py)."""
+    """The channel of a Tally that is hidden from some viewers.
+
+    Senders receive null instead of the sum (see views/answers.py).
+    """
 
     __slots__ = ()
 
@@ -270,5 +272,5 @@ class HiddenTally(Channel):
 
 
 def is_for_everyone(spec: FieldSpec) -> bool:
-    """Whether everybody whom the gate admits sees a field of the document."""
+    """Whether a field is visible to every principal that passes the gate."""
     return spec.visibility in ("public", anyone)

@@ -1,7 +1,8 @@
-"""Reads a document class: fields, handlers, policies and views become a `Declaration`.
+"""Reads the fields, handlers, policies and views of a document class into a `Declaration`.
 
-The class statement is the whole declaration. It is read once, when the bundle is loaded. Every annotation becomes a type.
-Everything that does not fit is reported together, so that a deployed program cannot fail for a reason that its source shows.
+The class statement is the entire declaration. It is read once, when the bundle is loaded, and every annotation is converted to
+a state type. All errors are reported together, so that a deployed program cannot fail for a reason that is evident from its
+source.
 """
 
 from __future__ import annotations
@@ -73,9 +74,9 @@ PARAMETERS_MAX: Final = 64
 _FINAL: Final = re.compile(r"(typing\.)?Final(\[.*)?\Z", re.DOTALL)
 """The annotation of a constant."""
 REPEATABLE: Final = frozenset({"upgrade", "link", "read-http", "write-http"})
-"""Kinds of marks that a function may have several of: for several versions, links or paths."""
+"""Decorator kinds that may be repeated on one function, for several versions, links or paths."""
 
-_NO_LINK: Final = ("it names no link of this class", "write `card = link(...)` above it, and `@on.link(card)`")
+_NO_LINK: Final = ("@on.link must name a link of this class", "write `card = link(...)` above it, and `@on.link(card)`")
 _INT: Final = state_type(int, owner=Document)
 
 
@@ -87,8 +88,10 @@ def read_class(
     semantics: int,
     source_of: Callable[[type], ClassSource],
 ) -> Declaration:
-    """Read a document class, and make it unchangeable. semantics: the rules of its code (see meter.py). source_of: finds the
-    source of a class of the bundle. Raises InvalidDeclaration with everything that does not fit.
+    """Read a document class and make it immutable. Raises InvalidDeclaration with all findings.
+
+    semantics: the runtime version of its code (see meter.py).
+    source_of: looks up the source of a class in the bundle.
     """
     reader = _ClassReader(cls, semantics, source_of)
     reader.declaration.events = events
@@ -101,12 +104,12 @@ def read_class(
 
 
 def is_constant(annotation: object, semantics: int) -> bool:
-    """Whether an annotation in a document class declares a constant, and not a field."""
+    """Whether an annotation in a document class declares a constant rather than a field."""
     return "ClassVar" in str(annotation) or (semantics >= 2 and _FINAL.match(str(annotation)) is not None)
 
 
 class _ClassReader:
-    """Collects the declaration of one class, and everything that is wrong with it."""
+    """A builder that collects the declaration of one document class and all errors in it."""
 
     def __init__(self, cls: type[Document], semantics: int, source_of: Callable[[type], ClassSource]) -> None:
         self.declaration = Declaration(cls, cls._moot_version, semantics)
@@ -114,27 +117,30 @@ class _ClassReader:
         self._cls = cls
         self._source_of = source_of
         self._link_handlers: list[tuple[object, Channel]] = []
-        """Each with the link that it was marked with."""
+        """The @on.link handlers, each with the link that its decorator names."""
         self._unclear: set[object] = set()
-        """Functions whose annotations cannot be read. Nothing more is said about them, because it would follow from that."""
+        """Functions with unresolvable annotations. Further findings about them would be follow-on errors and are suppressed."""
         self._roles: dict[str, Policy] = {}
-        """The gate and the listing."""
+        """The policies of the roles "gate" and "listing"."""
         self._owners: dict[str, type | None] = {}
-        """For each field, the class whose body gives its value, and so names its policies."""
+        """For each field, the class whose body assigns its value and therefore names its policies."""
 
     def _refuse(self, where: object, code: str, reason: str, replacement: str) -> None:
         if where not in self._unclear:
             self.findings.append((where, code, reason, replacement))
 
     def _resolved(self, named: Policy, owner: type | None, role: str = "") -> Policy:
-        """The policy that decides about reads where the body of `owner` names one."""
+        """Resolve the policy that applies to reads when the body of `owner` names `named`."""
         policy, problem = resolve_policy(self._cls, named, self.declaration.semantics, owner, role)
         if problem is not None:
             self._report("policy", problem)
         return policy
 
     def _report(self, code: str, problem: Problem) -> None:
-        """Refuse newly deployed code. Older code must still load, so `moot status` reports it."""
+        """Record a problem as a warning or an error.
+
+        Older code must still load, so `moot status` reports its errors instead.
+        """
         finding = (problem.where, code, problem.reason, problem.replacement)
         if not problem.refuses:
             if problem.warning not in self.declaration.warnings:
@@ -146,7 +152,7 @@ class _ClassReader:
             self._refuse(*finding)
 
     def _for_commands(self, named: Policy, owner: type | None, what: str, role: str = "") -> Policy:
-        """The same for commands. Older code must replay unchanged, so it keeps the function that it names."""
+        """Like `_resolved`, but for commands. Older code must replay unchanged, so it keeps the function that it names."""
         policy = self._resolved(named, owner, role)
         if self.declaration.semantics >= RESOLVING_SEMANTICS:
             return policy
@@ -155,7 +161,7 @@ class _ClassReader:
         return named
 
     def _allow(self, function: Callable[..., Any], mark: Mark) -> Policy | None:
-        """The policy that a decorator names with `allow=` or `to=`."""
+        """Resolve the policy that a decorator names with `allow=` or `to=`."""
         if mark.allow is None:
             return None
         owner = holder_of(self._cls, function)
@@ -167,9 +173,11 @@ class _ClassReader:
         cls, declaration = self._cls, self.declaration
         declaration.refusals = refusals
         if cls.__dictoffset__:
-            self._refuse(cls, "base-class", "a base class gives documents undeclared attributes", "derive from Document alone")
+            self._refuse(
+                cls, "base-class", "a base class allows undeclared attributes on the document", "derive only from Document"
+            )
         for name in sorted(RESERVED & set(cls.__dict__)):
-            self._refuse(cls, "reserved-name", f"an attribute named {name} hides a namespace", "choose another name")
+            self._refuse(cls, "reserved-name", f"an attribute named {name} shadows a Moot namespace", "choose another name")
         for name, annotation, value, owner in list(self._fields()):
             if isinstance(value, FieldOptions) and value.visibility != "private":
                 for problem in ignored_narrowing(cls, name, owner):
@@ -189,7 +197,7 @@ class _ClassReader:
         if declaration.links:
             declaration.fields |= link_fields(told=any(link.handler for link in declaration.links))
             if declaration.semantics < 4:
-                declaration.exposures.append("a link that returns to an earlier key has the value from back then")
+                declaration.exposures.append("a link that returns to an earlier key shows its stale value")
         declaration.blobs = BlobFields(declaration.fields)
         if declaration.blobs.fields:
             declaration.fields |= hidden_store()
@@ -206,7 +214,7 @@ class _ClassReader:
                 reason = f"field {name} has no default, and there is no constructor that sets it"
                 self._refuse((cls, name), "construct", reason, "give it a default, or write an @on.construct handler")
         if declaration.gate is None:
-            self._refuse(cls, "gate", f"{cls.__name__} does not say who may connect", "write `gate = anyone`, or a @read.gate")
+            self._refuse(cls, "gate", f"{cls.__name__} has no gate to control access", "write `gate = anyone`, or a @read.gate")
         specs = declaration.fields.values()
         declaration.guarded = tuple(self._guarded(spec) for spec in specs if callable(spec.visibility))
         declaration.fields = {spec.name: replace(spec, visibility=self._visibility(spec)) for spec in specs}
@@ -216,10 +224,10 @@ class _ClassReader:
         for view in declaration.views:
             if view.name in declaration.fields or (declaration.presence and view.name == declaration.presence.name):
                 self._refuse(view.function, "view", f"view {view.name} has the name of a field", "choose another name")
-        declaration.fields |= outbox_field()  # also in older code, to which a document may go back with something on its way
+        declaration.fields |= outbox_field()  # older code needs it too: a downgrade may have items in flight
 
     def read_aggregates(self, classes: tuple[type[Aggregate], ...]) -> None:
-        """Read those of the bundle's aggregates that are about this class."""
+        """Read the bundle's aggregates over this class."""
         declaration = self.declaration
         found = read_aggregates(
             self._cls, classes, declaration.exports, self._refuse, declaration.semantics, declaration.listing
@@ -229,37 +237,37 @@ class _ClassReader:
         declaration.counted = tuple(export for export in declaration.exports if export.name in names)
 
     def _refuse_what_breaks_later(self) -> None:
-        """Refuse code that would not run, and fields that are none because they have no type."""
+        """Reject code that would never run, and intended fields that have no type annotation."""
         for kind in self._declaring():
             if "__init__" in vars(kind):
-                reason = "__init__ does not run: documents are created by a message"
+                reason = "__init__ is never called for a document"
                 self._refuse((kind, "__init__"), "construct", reason, "write an @on.construct handler")
             source = self._source_of(kind)
             for name, count in source.decorators.items():
                 if name in vars(kind) and len(marks_of(vars(kind)[name])) < count:
-                    reason = f"another decorator of {name} hides what `on` or `read` say below it"
-                    self._refuse((kind, name), "decorators", reason, "write it below them, or give it functools.wraps")
+                    reason = f"another decorator of {name} hides the `on` or `read` decorator below it"
+                    self._refuse((kind, name), "decorators", reason, "move it below them, or use functools.wraps in it")
             typed = inspect.get_annotations(kind)
             untyped = {name: value for name, value in vars(kind).items() if name not in typed and not name.startswith("_")}
             for name, value in untyped.items():
                 hides = name in self.declaration.fields and not hasattr(type(value), "__get__")
                 if isinstance(value, FieldOptions) or hides or (name in source.written and not hasattr(type(value), "__set__")):
-                    reason = f"{name} has no type, so it is a constant and no field"
+                    reason = f"{name} has no type annotation, so it is a constant and not a field"
                     self._refuse((kind, name), "annotation", reason, f"write `{name}: TYPE = ...`")
 
     def _creates_missing(self) -> None:
-        """The first visitor creates the document, and gives no parameters."""
+        """Declare creation on first access, which passes no parameters to the constructor."""
         construct = self.declaration.construct or NO_CONSTRUCT
         required = [parameter.name for parameter in construct.parameters if parameter.required]
         if required:
-            reason = f"who comes to a missing document brings no {required[0]}"
+            reason = f"a document that is created on first access gets no argument for {required[0]}"
             self._refuse(construct.function, "on-missing", reason, "give the constructor's parameters defaults")
         self.declaration.missing = Channel(MISSING_CHANNEL, construct.function, (), construct.result, gated=False)
 
     # State
 
     def _declaring(self) -> list[type]:
-        """The classes whose annotations are fields, bases first. Under newer rules also plain classes that documents mix in."""
+        """Return the classes whose annotations declare fields, bases first. Since format 2, this includes plain mixins."""
         kinds = [kind for kind in reversed(self._cls.__mro__) if kind not in Document.__mro__]
         if self.declaration.semantics < 2:
             return [kind for kind in kinds if issubclass(kind, Document)]
@@ -267,7 +275,7 @@ class _ClassReader:
         return [kind for kind in kinds if kind.__module__.partition(".")[0] == bundle]
 
     def _fields(self) -> Iterator[tuple[str, Any, Any, type]]:
-        """Each field once: name, annotation, value, and the class that says so last."""
+        """Yield each field once: its name, annotation, value and the last class that annotates it."""
         found: dict[str, tuple[str, Any, Any, type]] = {}
         for kind in self._declaring():
             for name, annotation in inspect.get_annotations(kind).items():
@@ -282,7 +290,7 @@ class _ClassReader:
             return
         if marks_of(value):
             self._refuse(
-                (owner, name), "annotation", f"{name} is a field and a function", "choose another name for one of them"
+                (owner, name), "annotation", f"{name} is both a field and a function", "choose another name for one of them"
             )
             return
         self._owners[name] = holder_of(owner, value)
@@ -300,8 +308,8 @@ class _ClassReader:
             return
         is_shown = spec.visibility != "private" and self.declaration.semantics >= 2
         if is_shown and isinstance(spec.type, TableType) and spec.type.hides_key(viewing=False):
-            reason = f"whoever sees the rows of {name} sees their keys, and {spec.type.key_field} is not public"
-            self._refuse((owner, name), "privacy", reason, "choose another key, or no key and an index")
+            reason = f"viewers of {name} see its row keys, but the key field {spec.type.key_field} is not public"
+            self._refuse((owner, name), "privacy", reason, "choose another key, or use an index instead")
         self.declaration.fields[name] = spec
         setattr(owner, name, FieldDescriptor(name, vars(owner).get(name)))
         if spec.add is not None:
@@ -309,7 +317,7 @@ class _ClassReader:
 
     def _presence(self, name: str, annotation: Any, value: Any, owner: type) -> None:
         if self.declaration.presence is not None:
-            self._refuse(self._cls, "presence", "there are two Presence fields", "put what they show into one Record")
+            self._refuse(self._cls, "presence", "only one Presence field is allowed", "combine them in one Record")
         presence = self.declaration.presence = read_presence(
             name, annotation, value, functools.partial(self._refuse, self._cls)
         )
@@ -320,38 +328,42 @@ class _ClassReader:
         setattr(owner, name, Unreadable(name, vars(owner).get(name)))
 
     def _adding(self, name: str, policy: Callable[..., bool]) -> None:
-        """The channel through which clients add to a Tally."""
+        """Declare the channel through which clients increment a Tally."""
         if not is_policy(policy) or len(inspect.signature(policy).parameters) != 2:
-            self._refuse(policy, "policy", f"who may add to {name} is said by something else", "mark it with @read.policy")
+            self._refuse(
+                policy, "policy", f"add= of {name} must be a policy that takes (self, who)", "mark it with @read.policy"
+            )
         self._check_name(policy, name)
         by = Parameter("by", ADDED, required=False)
         public = is_for_everyone(self.declaration.fields[name])
-        answers = public or self.declaration.semantics < 4  # the sum is part of the replay of older code
+        answers = public or self.declaration.semantics < 4  # older code returns the sum, and must replay unchanged
         if answers and not public:
-            self.declaration.exposures.append(f"other documents that add to {name} are told its sum")
+            self.declaration.exposures.append(f"other documents that add to {name} receive its sum")
         made = Channel if public else HiddenTally
         allow = self._for_commands(policy, self._owners[name], f"add= of {name}")
         self.declaration.channels[name] = made(name, Adding(name, answers=answers), (by,), _INT if answers else None, allow)
 
     def _visibility(self, spec: FieldSpec) -> Any:
-        """Who sees a field: "public", "private" or the resolved policy."""
+        """Return a field's visibility: "public", "private" or the resolved policy."""
         if spec.visibility != "private" and isinstance(spec.type, TableType) and spec.type.hides_key(viewing=True):
             self.declaration.exposures.append(f"{spec.name} is withheld from viewers, because its key is not public")
-            return NOBODY  # newly deployed code is refused
+            return NOBODY  # a new deployment of such code is rejected
         return self._resolved(spec.visibility, self._owners[spec.name]) if callable(spec.visibility) else spec.visibility
 
     def _guarded(self, spec: FieldSpec) -> Guarded:
         policy = spec.visibility
         if not is_policy(policy):
-            self._refuse(policy, "policy", f"field {spec.name} is visible by something else", "mark it with @read.policy")
+            self._refuse(policy, "policy", f"the visibility of field {spec.name} is not a policy", "mark it with @read.policy")
         count = len(inspect.signature(policy).parameters)
         by_row = count == 3
         if by_row and self.declaration.semantics >= 2:
-            self._hints(policy)  # refuses annotations that cannot be resolved
+            self._hints(policy)  # reports annotations that cannot be resolved
         if by_row and not hasattr(spec.type, "row"):
-            self._refuse(policy, "policy", f"field {spec.name} has no rows to ask the policy about", "take (self, who)")
+            self._refuse(
+                policy, "policy", f"field {spec.name} is not a table, so its policy cannot take a row", "take (self, who)"
+            )
         if count not in (2, 3):
-            self._refuse(policy, "policy", "a policy takes (self, who) or (self, row, who)", "change its parameters")
+            self._refuse(policy, "policy", "a policy must take (self, who) or (self, row, who)", "change its parameters")
         return Guarded(spec.name, policy, by_row)
 
     # Functions
@@ -366,15 +378,15 @@ class _ClassReader:
                     yield name, value, mark
 
     def _agree(self, function: object, marks: tuple[Mark, ...]) -> bool:
-        """Whether decorators can stand on one function. Refuses those that cannot."""
+        """Whether these decorators can be combined on one function. Reports a finding if they cannot."""
         for place, mark in enumerate(marks):
             before = marks[:place]
             if other := next((one for one in before if one.namespace != mark.namespace), None):
-                reason = f"{other} and {mark} cannot be one function: only functions under `on` may write"
+                reason = f"{other} and {mark} cannot decorate the same function: only `on` functions may write"
                 self._refuse(function, "decorators", reason, "write two functions; both may call a third")
                 return False
             if mark.kind not in REPEATABLE and any(one.kind == mark.kind for one in before):
-                self._refuse(function, "decorators", f"{mark} is there twice", "keep one")
+                self._refuse(function, "decorators", f"{mark} is applied twice", "keep one")
                 return False
         return True
 
@@ -383,7 +395,7 @@ class _ClassReader:
         if mark.kind == "listing" or (name == "listing" and function is anyone and declaration.semantics >= 3):
             listing = self._resolved(function, None, "listing")
             if self._is_second("listing", listing):
-                self._refuse(function, "gate", "two functions say who may list documents", "keep one")
+                self._refuse(function, "gate", "there are two listing policies", "keep one")
             declaration.listing = StatelessGate(listing, object.__new__(self._cls), declaration.semantics)
             self._viewer(function)
         elif mark.kind == "gate":
@@ -400,7 +412,9 @@ class _ClassReader:
             declaration.delete = self._channel(DELETE_CHANNEL, function, mark)
             declaration.delete.function = self._for_commands(function, None, "@on.delete")
             if declaration.delete.parameters or self._hints(function).get("return") is not bool:
-                self._refuse(function, "signature", "it takes (self, ctx: Command) -> bool", "change its signature")
+                self._refuse(
+                    function, "signature", "the signature must be (self, ctx: Command) -> bool", "change its signature"
+                )
         elif mark.kind in ("connect", "disconnect"):
             self._connection(function, mark)
         elif mark.kind == "message":
@@ -426,31 +440,34 @@ class _ClassReader:
             self._export(name, function, mark)
 
     def _is_second(self, role: str, policy: Policy) -> bool:
-        """Whether a class has a gate, or a listing, besides this one. `gate = read.gate(is_member)` has two names for one."""
+        """Whether the class already has a different gate or listing.
+
+        `gate = read.gate(is_member)` is one gate with two names.
+        """
         is_first = role not in self._roles
         is_same = self._roles.setdefault(role, policy) == policy and policy is not anyone
         return not is_first and not (is_same and self.declaration.semantics >= RESOLVING_SEMANTICS)
 
     def _connection(self, function: Callable[..., Any], mark: Mark) -> None:
-        """A handler that is told of connections."""
+        """Read an @on.connect or @on.disconnect handler."""
         if getattr(self.declaration, mark.kind) is not None:
             self._refuse(function, "connection", f"there are two @on.{mark.kind} handlers", "keep one")
         setattr(self.declaration, mark.kind, self._plain_handler(f"-{mark.kind}", function, mark))
 
     def _plain_handler(self, name: str, function: Callable[..., Any], mark: Mark) -> Channel:
-        """A handler that is given nothing but `ctx`, and answers nothing."""
+        """Read a handler that takes only `ctx` and returns None."""
         channel = self._channel(name, function, mark)
         if channel.parameters or channel.result is not None:
-            self._refuse(function, "signature", "it takes (self, ctx: Command) -> None", "change its signature")
+            self._refuse(function, "signature", "the signature must be (self, ctx: Command) -> None", "change its signature")
         return channel
 
     def _tell_of_links(self) -> None:
-        """Give each link the handler that is told of its news."""
+        """Attach each @on.link handler to its link."""
         for marked, handler in self._link_handlers:
             link = next((link for link in self.declaration.links if link.is_of(marked)), None)
             if link is None:
                 if not any(value is marked for owner in self._cls.__mro__ for value in vars(owner).values()):
-                    self._refuse(handler.function, "link", *_NO_LINK)  # or it was refused itself
+                    self._refuse(handler.function, "link", *_NO_LINK)  # otherwise the link itself was already reported
             elif link.handler is not None:
                 self._refuse(handler.function, "link", f"there are two handlers for {link.name}", "keep one")
             else:
@@ -468,29 +485,29 @@ class _ClassReader:
         kinds = [hints.get(name) for name in list(inspect.signature(function).parameters)[1:]]
         if record is not None:
             if kinds != [Command, Before] or hints.get("return") is not record or self.declaration.semantics < 2:
-                wanted = f"a hook for a record takes (self, ctx: Command, before: Before), and returns {record.__name__}"
+                wanted = f"a record hook must take (self, ctx: Command, before: Before) and return {record.__name__}"
                 self._refuse(function, "signature", wanted, "change its signature")
         elif kinds not in ([Command], [Command, Before]) or hints.get("return") is not type(None):
-            wanted = "an upgrade hook takes (self, ctx: Command) or (self, ctx: Command, before: Before), and returns None"
+            wanted = "an upgrade hook must take (self, ctx: Command) or (self, ctx: Command, before: Before) and return None"
             self._refuse(function, "signature", wanted, "change its signature")
         if type(since) is not int or not 1 <= since < declaration.version:
-            reason = f"version {declaration.version} has no upgrade since {since!r}"
+            reason = f"cannot upgrade to version {declaration.version} from since={since!r}"
             self._refuse(function, "upgrade", reason, "name an earlier version")
         elif since in declaration.upgrades if record is None else (since, record) in declaration.record_upgrades:
-            self._refuse(function, "upgrade", f"there are two hooks since {since}", "keep one")
+            self._refuse(function, "upgrade", f"there are two upgrade hooks with since={since}", "keep one")
         elif record is not None:
             declaration.record_upgrades[since, record] = function
         else:
             declaration.upgrades[since] = Hook(function, len(kinds) == 2)
 
     def _refuse_blobs(self, function: Callable[..., Any], parameters: tuple[Parameter, ...], reason: str) -> None:
-        """Refuse parameters that may hold a blob where no field of the document would keep its bytes."""
+        """Reject parameters that can hold a blob where no document field would retain its contents."""
         for one in parameters:
             if holds_blobs(one.type):
                 self._refuse(function, "blob", f"parameter {one.name}: {reason}", "keep the blob in a field, and pass its hash")
 
     def _warn_of_tables(self, function: Callable[..., Any], what: str, kind: StateType) -> None:
-        """Warn of a type with a table, with which messages and views fail."""
+        """Warn about a type that contains a table, which makes messages and views fail."""
         if why := table_warning(kind):
             self.declaration.warnings.append((function.__name__, f"{what}: {why}"))
 
@@ -503,15 +520,17 @@ class _ClassReader:
     def _answer(self, name: str, function: Callable[..., Any], mark: Mark) -> None:
         try:
             hints = with_answer(function, self._hints(function))
-        except Exception as error:  # of the message that a flow sends, and waits for
+        except Exception as error:  # from resolving the message that a flow sends and awaits
             self._refuse(
-                function, "flow", f"this message cannot be understood: {error}", "name a handler, such as Purse.receive"
+                function, "flow", f"cannot resolve the awaited message: {error}", "name a handler, such as Purse.receive"
             )
             return
         parameters = list(inspect.signature(function).parameters)[2:]
         annotation = hints.get(parameters[0]) if len(parameters) == 1 else None
         if get_origin(annotation) is not Maybe:
-            self._refuse(function, "signature", "it takes (self, ctx: Command, value: Maybe[T])", "change its signature")
+            self._refuse(
+                function, "signature", "the signature must be (self, ctx: Command, value: Maybe[T])", "change its signature"
+            )
             return
         channel = self._channel(name, function, mark, {**hints, parameters[0]: get_args(annotation)[0]})
         self.declaration.answers[name] = Answering(name, function, channel.parameters, channel.result)
@@ -521,11 +540,11 @@ class _ClassReader:
         hints = self._hints(function) if hints is None else hints
         if len(parameters) < 2 or hints.get(parameters[1].name) is not Command:
             way_out = "annotate ctx" if len(parameters) > 1 and parameters[1].name == "ctx" else "add the parameter"
-            self._refuse(function, "signature", "a write handler takes (self, ctx: Command, ...)", way_out)
+            self._refuse(function, "signature", "a write handler must take (self, ctx: Command, ...)", way_out)
         wire = self._parameters(function, hints, parameters[2:], answer=mark.kind == "answer")
         result = None
         if "return" not in hints:
-            self._refuse(function, "annotation", "the result has no type", "write `-> None` or what is answered")
+            self._refuse(function, "annotation", "the result has no type", "add a return annotation, such as `-> None`")
         elif hints["return"] is not type(None):
             result = self._type(function, hints, "return", "result")
         takes_files = self.declaration.semantics >= 3 and any(holds_blobs(one.type) for one in wire)
@@ -534,7 +553,7 @@ class _ClassReader:
     def _parameters(
         self, function: Callable[..., Any], hints: dict[str, Any], parameters: list[inspect.Parameter], *, answer: bool = False
     ) -> tuple[Parameter, ...]:
-        """The parameters that a client gives. answer: it is the result of another document."""
+        """Read the parameters that a client supplies. `answer`: whether the value may be another document's result."""
         wire = []
         for parameter in parameters:
             if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
@@ -562,11 +581,11 @@ class _ClassReader:
         hints = self._hints(function)
         per_viewer = bool(parameters) and hints.get(parameters[0].name) is Principal and parameters[0].name == "who"
         if not per_viewer and parameters and parameters[0].name == "who" and parameters[0].kind != parameters[0].KEYWORD_ONLY:
-            reason = f"whoever asks for the view {name} would choose `who`, because its type is not Principal"
+            reason = f"callers of the view {name} could choose `who`, because its type is not Principal"
             instead = "write `who: Principal`, or `*, who` if callers are meant to choose it"
             self._report("signature", Problem((self._cls, name), reason, instead))
         wire = self._parameters(function, hints, parameters[1:] if per_viewer else parameters)
-        self._refuse_blobs(function, wire, "a view cannot be asked with a blob")
+        self._refuse_blobs(function, wire, "a view cannot take a blob")
         found = self._type(function, hints, "return", "result")
         if found is not None:
             self.declaration.views = (*self.declaration.views, View(name, function, found, per_viewer, wire))
@@ -574,35 +593,35 @@ class _ClassReader:
     def _export(self, name: str, function: Callable[..., Any], mark: Mark) -> None:
         if len(inspect.signature(function).parameters) != 1:
             self._refuse(
-                function, "signature", "an export is a function of the state alone: it takes (self)", "remove the rest"
+                function, "signature", "an export depends only on the state and must take only (self)", "remove the rest"
             )
         if mark.allow is not None and not is_policy(mark.allow):
-            self._refuse(function, "policy", f"export {name} is opened by something else", "mark it with @read.policy")
+            self._refuse(function, "policy", f"to= of export {name} is not a policy", "mark it with @read.policy")
         found = self._result_of(function)
         if found is not None:
             self.declaration.exports = (*self.declaration.exports, Export(name, function, found, self._allow(function, mark)))
 
     def _result_of(self, function: Callable[..., Any]) -> StateType | None:
-        """What an export shows other documents, which keep it."""
+        """Return the type of an export, as the documents that link to it store it."""
         found = self._type(function, self._hints(function), "return", "exported result")
         return None if found is None else self._as_sent(found)
 
     def _as_sent(self, kind: StateType) -> StateType:
-        """The type with which the result of another document is read."""
+        """Return the type used to decode a result from another document."""
         return SentTableType(kind.row) if isinstance(kind, TableType) and self.declaration.semantics >= 3 else kind
 
     def _viewer(self, function: Callable[..., Any]) -> None:
         names = list(inspect.signature(function).parameters)[1:]
         hints = self._hints(function)
         if len(names) != 1 or hints.get(names[0]) is not Principal:
-            self._refuse(function, "signature", "it takes (self, who: Principal)", "change its parameters")
+            self._refuse(function, "signature", "the signature must be (self, who: Principal)", "change its parameters")
 
     def _hints(self, function: Callable[..., Any]) -> dict[str, Any]:
         try:
             return get_type_hints(function, include_extras=True)
         except Exception as error:
             reason, replacement = unresolved(error)
-            self._refuse(function, "annotation", f"an annotation cannot be understood: {reason}", replacement)
+            self._refuse(function, "annotation", f"cannot resolve an annotation: {reason}", replacement)
             self._unclear.add(function)
             return {}
 
@@ -612,7 +631,7 @@ class _ClassReader:
             return None
         annotation = TYPES_BY_GUARD.get(hints[name], hints[name])
         if annotation is Command:
-            self._refuse(function, "signature", f"{what} {name}: only write handlers have a Command", "let one set a field")
+            self._refuse(function, "signature", f"{what} {name}: only write handlers have a Command", "use an @on handler")
             return None
         try:
             found = state_type(annotation, owner=self._cls, sent=what == "result")
@@ -625,12 +644,12 @@ class _ClassReader:
         return self._table_result(function, found) if isinstance(found, SentTableType) else found
 
     def _table_result(self, function: Callable[..., Any], kind: SentTableType) -> StateType:
-        """Check a result that is a table: it must not bring the values of a hidden key as the names of its rows."""
+        """Check that a table result does not expose a hidden key field through the names of its rows."""
         reads = any(mark.namespace == "read" for mark in marks_of(function))
         for name, spec in self.declaration.fields.items():
             table = spec.type
             if isinstance(table, TableType) and table.row is kind.value and table.hides_key(viewing=True):
-                reason = f"{function.__name__} returns a {kind.name}, and the rows of {name} are named by {table.key_field}"
+                reason = f"{function.__name__} returns a {kind.name}, and the rows of {name} are keyed by {table.key_field}"
                 reason += ", which is not public"
                 if self.declaration.semantics >= 4:
                     self._refuse(function, "privacy", reason, f"return a list[{table.row.name}]")

@@ -1,4 +1,4 @@
-"""What the source of a class says and the class itself does not. It is read before the class exists."""
+"""Facts about a class that are visible only in its source code. They are extracted before the class is created."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from cluster.documents.source import set_on_self
 
 @dataclass(frozen=True, slots=True)
 class ClassSource:
-    """written: the attributes of `self` to which the functions of the class write.
-    decorators: by the name of each function, how many it has under `on` and `read`.
+    """Facts from the source code of a class that cannot be recovered from the class object.
+
+    written: the attributes of `self` that its methods assign.
+    decorators: the number of `on` and `read` decorators on each method, by name.
     """
 
     written: frozenset[str] = frozenset()
@@ -20,7 +22,7 @@ class ClassSource:
 
 
 def source_in(body: ast.ClassDef) -> ClassSource:
-    """Read the statement of a class."""
+    """Extract the facts from a class statement."""
     functions = {part.name: part for part in body.body if isinstance(part, ast.FunctionDef)}
     decorators = {
         name: sum(ast.unparse(one).startswith(("on.", "read.")) for one in function.decorator_list)

@@ -1,11 +1,10 @@
-"""Compares two versions of a document class: which fields carry over, what needs an upgrade hook, and which messages would
-break.
+"""Compares two versions of a document class: which fields carry over, which need an upgrade hook, and which messages break.
 
-Needs nothing: new fields with a default, removed fields, new handlers, new optional parameters. `field(was="old")` renames.
-A type carries over too if nothing can be lost (see state/conversion.py). Everything else needs `@on.upgrade(since=...)`, for
-the document or for one kind of record.
+Adding a field with a default, removing a field, and adding handlers or optional parameters need no hook. `field(was="old")`
+renames a field. A field also carries over if its type changes losslessly (see state/conversion.py). Any other change needs
+`@on.upgrade(since=...)`, either for the document or for one record class.
 
-Invariant: fields that carry over can be made from any state of the old class. Nothing here looks at a document.
+Invariant: fields that carry over can be derived from any state of the old class. This module never inspects a document.
 """
 
 from __future__ import annotations
@@ -61,11 +60,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A difference that the new class does not take over by itself.
+    """An incompatible difference between two versions of a document class.
 
     where: the name of the field or handler.
-    code: `upgrade` (the state needs a hook), `message` (clients of the old code would be refused), `version`, `armed`,
-    or `flow` (a flow that waits could not go on).
+    code: `upgrade` (the state needs a hook), `message` (clients of the old code would break), `version`, `armed` (a pending
+    alarm or ask needs a removed handler) or `flow` (a suspended flow could not resume).
     """
 
     where: str
@@ -76,11 +75,13 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """sources: the old field that each new field takes its value from.
+    """The migration plan for the fields of a document between two code versions.
 
-    changes: differences that only a hook can settle.
-    dropped: old fields that end, also of records: `Bid.cents`. With each, the new fields of its type: it may be one of them.
-    conversions: how values become those of the new field, where it cannot read them as they are stored.
+    sources: maps each new field to the old field that supplies its value.
+    changes: the differences that need a hook.
+    dropped: the removed fields, including record fields such as `Bid.cents`. Each maps to the new fields of the same type,
+    which are candidates for a rename.
+    conversions: converters for the fields whose stored values the new type cannot read directly.
     """
 
     sources: dict[str, str]
@@ -90,11 +91,11 @@ class Carried:
 
 
 def _not_run(hook: Callable[..., Any], record: type, row: Any) -> Any:
-    raise AssertionError("hooks run in an upgrade only")
+    raise AssertionError("hooks run only during an upgrade")
 
 
 def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any], type, Any], Any] = _not_run) -> Carried:
-    """How the fields of `old` become those of `new`. run: calls the hook of a class of records with an old one."""
+    """Plan how the fields of `old` become those of `new`. `run` calls a record class's hook on an old record."""
     sources: dict[str, str] = {}
     changes: list[Change] = []
     conversions: dict[str, Conversion] = {}
@@ -110,7 +111,7 @@ def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any
         source = name_before(name, spec.was, old.fields, said, newer=new.semantics >= 2)
         before = old.fields.get(source)
         if before is not None and source in sources.values():
-            changes.append(Change(name, "upgrade", f"two fields were {source}", "rename one field to one field"))
+            changes.append(Change(name, "upgrade", f"two fields are renamed from {source}", "keep only one rename"))
         elif before is not None:
             try:
                 conversion = found.find(before.type, spec.type) if new.semantics >= 2 else _as_before(before.type, spec.type)
@@ -122,7 +123,11 @@ def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any
             if conversion.is_needed():
                 conversions[name] = conversion
         elif not spec.has_default and not name.startswith("-"):
-            what = f"field {name} is new and has no default" if source == name else f"field {name} was no {source} before"
+            what = (
+                f"field {name} is new and has no default"
+                if source == name
+                else f"field {name} is renamed from {source}, which did not exist"
+            )
             instead = for_new_field(alike(spec.type, old_types, new.fields))
             changes.append(Change(name, "upgrade", what, f"{instead}, or {_hook(old)}"))
     kept = set(sources.values())
@@ -131,22 +136,28 @@ def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any
 
 
 def misnamed(old: Declaration, new: Declaration) -> list[Change]:
-    """Fields that were renamed from one that the newest version does not have. Their values would be lost."""
+    """Find fields whose `was=` names a field that the latest version does not have, so that values would be lost."""
     unknown = [spec for name, spec in new.fields.items() if spec.was is not None and not {name, spec.was} & old.fields.keys()]
     ending = lost(old, new) if unknown and new.semantics >= 2 else ()
     correct = f"correct it: {', '.join(ending)} would be lost"
-    return [Change(one.name, "upgrade", f"field {one.name} was no {one.was} before", correct) for one in unknown if ending]
+    return [
+        Change(one.name, "upgrade", f"field {one.name} is renamed from {one.was}, which did not exist", correct)
+        for one in unknown
+        if ending
+    ]
 
 
 def _as_before(old: StateType, new: StateType) -> Conversion:
-    """The rule for code of format 1, which converts nothing. Raises Unconvertible."""
+    """Apply the rule of format 1, which performs no conversions. Raises Unconvertible."""
     if why := unreadable(old, new):
         raise Unconvertible(why)
     return READABLE
 
 
 def lost(old: Declaration, new: Declaration) -> dict[str, tuple[str, ...]]:
-    """Old fields whose values nothing takes over, each with new fields of its type. What a hook reads counts as taken over."""
+    """Return the old fields whose values would be lost, each with the new fields of its type. Fields read by a hook are not
+    lost.
+    """
     hooks: list[Callable[..., Any]] = [hook.function for since, hook in new.upgrades.items() if since >= old.version]
     hooks += [hook for (since, _), hook in new.record_upgrades.items() if since == old.version]
     read = names_in(hooks, new.cls)
@@ -154,13 +165,13 @@ def lost(old: Declaration, new: Declaration) -> dict[str, tuple[str, ...]]:
 
 
 def unread(old: Declaration, new: Declaration) -> list[Change]:
-    """What clients of `old` see and `new` does not show under that name, also of records. Typed clients have it as a member."""
+    """Find fields, views and record fields that `old` shows and `new` does not. Typed clients may still depend on them."""
     before, after = document_schema(old), document_schema(new)
     gone = _shown(before) - _shown(after)
     records = after.get("$defs", {})
-    fix = "tell those who wrote them, or show it under both names"
+    fix = "update the clients, or expose it under both names"
     return [
-        Change(name, "message", f"clients that were written for the code of today read {name}", fix)
+        Change(name, "message", f"clients of the deployed version may still read {name}", fix)
         for name in sorted(gone)
         if "." not in name or name.partition(".")[0] in records
     ]
@@ -175,14 +186,14 @@ def _shown(schema: dict[str, Any]) -> set[str]:
 
 
 def names_in(functions: Iterable[Callable[..., Any]], cls: type) -> set[str]:
-    """Every name in these functions, and in the functions of the author that they name."""
+    """Return every name used in these functions and, transitively, in the author's functions that they refer to."""
     found: set[str] = set()
     pending = list(functions)
     seen = set(pending)
     while pending:
         function = pending.pop()
         names = set(_names_of(function.__code__))
-        found.update(names, getattr(function, "_moot_names", ()))  # a function in WebAssembly says itself what it uses
+        found.update(names, getattr(function, "_moot_names", ()))  # a WebAssembly function declares the names it uses
         for name in names:
             for named in (inspect.getattr_static(cls, name, None), function.__globals__.get(name)):
                 if isinstance(named, FunctionType) and named not in seen and not _is_ours(named):
@@ -197,7 +208,7 @@ def _is_ours(function: FunctionType) -> bool:
 
 
 def _names_of(code: CodeType) -> Iterator[str]:
-    """The names and texts in some code, with its lambdas, comprehensions and inner functions."""
+    """Yield the names and string constants in a code object, including its lambdas, comprehensions and nested functions."""
     yield from code.co_names
     for constant in code.co_consts:
         for each in constant if isinstance(constant, tuple | frozenset) else (constant,):
@@ -208,8 +219,9 @@ def _names_of(code: CodeType) -> Iterator[str]:
 
 
 def hooks_needed(old: Declaration, new: Declaration) -> list[Change]:
-    """Changes of the state that nothing in `new` settles. A hook that starts from the old version settles those of the fields
-    that it names; the others would lose their values.
+    """Return the state changes that `new` does not handle.
+
+    A hook for the old version handles only the fields that it mentions. The other fields would lose their values.
     """
     changes = carried(old, new).changes
     hook = new.upgrades.get(old.version)
@@ -224,12 +236,12 @@ def hooks_needed(old: Declaration, new: Declaration) -> list[Change]:
 
 
 def messages_refused(old: Declaration, new: Declaration) -> list[Change]:
-    """Messages that clients of `old` may send and that `new` would refuse."""
+    """Find messages that clients of `old` may send and `new` would reject."""
     changes = []
     for name, channel in old.channels.items():
         successor = new.channels.get(name)
         if successor is None:
-            changes.append(Change(name, "message", f"channel {name} is gone: its messages would be refused", _KEEP))
+            changes.append(Change(name, "message", f"channel {name} was removed: its messages would be rejected", _KEEP))
         else:
             changes += _parameters_refused(channel, successor)
     changes += _requests_refused(old, new)
@@ -241,23 +253,23 @@ def messages_refused(old: Declaration, new: Declaration) -> list[Change]:
 
 
 def _requests_refused(old: Declaration, new: Declaration) -> list[Change]:
-    """HTTP requests that clients of `old` may make and that `new` would refuse."""
+    """Find HTTP requests that clients of `old` may send and `new` would reject."""
     after = {(route.method, route.shape): route for route in new.routes.all}
     changes = []
     for route in old.routes.all:
         successor = after.get((route.method, route.shape))
         where = route.function.__name__
         if successor is None:
-            changes.append(Change(where, "message", f"nothing takes {route.method} {route.path} any more", _KEEP))
+            changes.append(Change(where, "message", f"the route {route.method} {route.path} was removed", _KEEP))
             continue
         for was, now in zip(route.parts, successor.parts, strict=True):
             if not isinstance(was, str) and not isinstance(now, str) and now[1] and not was[1]:
-                reason = f"{route.method} {route.path}: {was[0]} was any text and is a number"
+                reason = f"{route.method} {route.path}: {was[0]} changed from str to int"
                 changes.append(Change(where, "message", reason, "keep it a str, or deploy with --force"))
     return changes
 
 
-_KEEP = "keep it and let it refuse, or deploy with --force"
+_KEEP = "keep it and raise a refusal in it, or deploy with --force"
 
 
 def _parameters_refused(old: Channel, new: Channel) -> list[Change]:
@@ -268,62 +280,66 @@ def _parameters_refused(old: Channel, new: Channel) -> list[Change]:
     for name, parameter in before.items():
         successor, was_sent = after.get(name), not unsendable(parameter.type, by_default=False)
         if successor is None:
-            changes.append(Change(where, "message", f"{where} takes no {name} any more", "keep it, or deploy with --force"))
+            changes.append(Change(where, "message", f"{where} no longer takes {name}", "keep it, or deploy with --force"))
         elif was_sent and (why := unreadable(parameter.type, successor.type, wire=True)):
             changes.append(
                 Change(where, "message", f"{where}.{name}: {why}", "keep its type and values, or deploy with --force")
             )
         elif successor.required and not parameter.required:
-            changes.append(Change(where, "message", f"{where} needs {name} now", "give it a default, or deploy with --force"))
+            changes.append(
+                Change(where, "message", f"{where} now requires {name}", "give it a default, or deploy with --force")
+            )
     added = [name for name, parameter in after.items() if parameter.required and name not in before]
     fix = "give it a default, or deploy with --force"
-    return changes + [Change(where, "message", f"{where} needs {name} now", fix) for name in added]
+    return changes + [Change(where, "message", f"{where} now requires {name}", fix) for name in added]
 
 
 def handlers_gone(armed: Iterable[str], new: Declaration) -> list[Change]:
-    """Handlers that pending alarms or asks will call, and steps at which flows wait, that `new` does not have."""
+    """Find the handlers of pending alarms and asks, and the awaits of suspended flows, that `new` does not have."""
     known = new.handlers
     gone = sorted(name for name in set(armed) if name not in known and not name.startswith(KEPT_CLASS))
-    return [Change(name, "armed", f"handler {name} is gone, and something pending names it", _keep(name, new)) for name in gone]
+    return [
+        Change(name, "armed", f"handler {name} was removed, but pending work still needs it", _keep(name, new)) for name in gone
+    ]
 
 
 def _keep(name: str, new: Declaration) -> str:
-    """What to write. Of several things that one await waits for, the second is called `moves+2`."""
+    """Return the suggested fix. When an await waits for several things, the second has a name such as `moves+2`."""
     flow, _, step = name.partition("+")[0].partition(".")
-    return f'keep the name of its await: `step="{step}"`' if flow in new.flows else "keep it until nothing waits for it"
+    return f'keep the name of its await: `step="{step}"`' if flow in new.flows else "keep it until that work has finished"
 
 
 def flows_changed(old: Declaration, new: Declaration) -> dict[str, Change]:
-    """Why flows of the old code cannot go on in the new one, though it has their steps. By what of theirs is pending."""
+    """Find why flows of the old code cannot resume in the new code although it has their steps, keyed by pending name."""
     found: dict[str, Change] = {}
     for name, step in old.steps.items():
         flow = name.partition(".")[0]
         after = new.flows[flow].steps.get(step.name) if flow in new.flows else None
         if after is None:
-            if name in new.handlers:  # one of several questions of another await is called so
+            if name in new.handlers:  # the name now belongs to one of several asks of another await
                 found[name] = Change(
-                    name, "armed", f"no await is called {name} any more, and flows wait there", _keep(name, new)
+                    name, "armed", f"the await {name} was removed, but flows are suspended at it", _keep(name, new)
                 )
             continue
         missing = [f"`{one}`" if " " in one else one for one in after.kept if one not in step.kept]
         if missing:
-            reason = f"flows that wait at {name} have no {', '.join(missing)}, which the new code reads there"
-            found[name] = Change(name, "flow", reason, "set it behind the await, or keep it in a field with a default")
+            reason = f"flows suspended at {name} have no {', '.join(missing)}, which the new code reads there"
+            found[name] = Change(name, "flow", reason, "set it after the await, or keep it in a field with a default")
         elif not after.named and _alike(step, old.flows[flow], new.flows[flow]):
             label = _label(step)
-            reason = f"several awaits are called {flow}.{label}, and they have changed, so nobody knows which one flows wait at"
+            reason = f"several awaits are named {flow}.{label} and have changed, so it is ambiguous where flows should resume"
             found[name] = Change(name, "flow", reason, f'give them names: `step="{step.name}"` for this one')
     for handlers, others in ((old.answers, new.answers), (old.alarms, new.alarms)):
         for name in sorted(handlers.keys() - others.keys()) if old.flows else ():
             if name in new.handlers:
                 found[name] = Change(
-                    name, "flow", f"flows wait at {name} for something else", "give the new await another name"
+                    name, "flow", f"flows suspended at {name} await a different operation", "give the new await another name"
                 )
     return found | dict(_classes_changed(old, new))
 
 
 def _alike(step: StepDeclaration, old: FlowDeclaration, new: FlowDeclaration) -> bool:
-    """Whether one of several awaits of one name was added, removed or changed, apart from those that the author has named."""
+    """Whether one of several awaits with the same name was added, removed or changed. Explicitly named awaits are ignored."""
     label, named = _label(step), {each.name for each in new.steps.values() if each.named}
     before, after = (
         [each.text for each in flow.steps.values() if _label(each) == label and each.name not in named] for flow in (old, new)
@@ -332,30 +348,33 @@ def _alike(step: StepDeclaration, old: FlowDeclaration, new: FlowDeclaration) ->
 
 
 def _label(step: StepDeclaration) -> str:
-    """The name of a step without the number that tells it from others."""
+    """Return the name of a step without its disambiguating number."""
     return step.name if step.named else step.name.partition("-")[0]
 
 
 def _classes_changed(old: Declaration, new: Declaration) -> Iterator[tuple[str, Change]]:
-    """Classes of the author whose objects flows may keep, if the new code does not read them. It reads them as messages."""
+    """Yield the author's classes whose instances flows may hold and the new code cannot decode.
+
+    They are decoded as messages.
+    """
     for name, before in old.classes.items() if old.flows else ():
         try:
             kind = state_type(before, owner=before)
         except (TypeError, ValueError):
-            continue  # no flow has kept one
+            continue  # no flow can hold an instance
         try:
             why = unreadable(kind, state_type(new.classes[name], owner=new.classes[name]), wire=True)
         except (LookupError, TypeError, ValueError):
-            why = f"{name} is gone"
+            why = f"{name} was removed"
         if why:
             yield (
                 KEPT_CLASS + name,
-                Change(name, "flow", f"flows have kept a {name}: {why}", "keep it as it was until they end"),
+                Change(name, "flow", f"suspended flows hold a {name}: {why}", "keep it unchanged until they finish"),
             )
 
 
 def place_after(place: list[Any], old: Declaration, new: Declaration, sources: dict[str, str]) -> list[Any]:
-    """The way to a value of the state after an upgrade, in which fields may have got other names. sources: see Carried."""
+    """Translate a path into the state across an upgrade that may have renamed fields. For `sources`, see `Carried`."""
     name = next((name for name, source in sources.items() if source == place[0]), None)
     if name is None:
         return place
@@ -381,24 +400,24 @@ _ALSO_READ_AS: Final[dict[type[StateType], tuple[type[StateType], ...]]] = {
     IntType: (DecimalType,),
     **dict.fromkeys((DateType, DatetimeType, PrincipalType, TimedeltaType, UuidType), (StrType,)),
 }
-"""Types that read every message that a client makes for another one."""
+"""For each type, the other types that accept all of its encoded values in a message."""
 _ARRAYS: Final = (ListType, TupleType)
-"""Types that read every array of items that they can read."""
+"""Types that accept any array whose items they accept."""
 
 
 class _Texts(NamedTuple):
-    """How to say why a type cannot be read as another one. By default the other one is a later version.
+    """Message templates that explain why values of one type cannot be read as another. The defaults compare two versions.
 
-    field: of fields that only the giver has; empty if they are no obstacle. unset: of such that have a default, if that makes a
-    difference.
+    field: for fields that only the producer has. Empty if such fields are allowed.
+    unset: for those of these fields that have a default, if they need a different message.
     """
 
-    other: str = "it was {} and is {}"
-    member: str = "{!r} was {} and is {}"
-    members: str = "{} has lost {}"
-    field: str = "{} has no {} any more"
+    other: str = "the type changed from {} to {}"
+    member: str = "{!r} changed from {} to {}"
+    members: str = "{} no longer has {}"
+    field: str = "{} no longer has {}"
     needed: str = "{} is new and has no default"
-    default: str = "{} has no default any more"
+    default: str = "{} no longer has a default"
     unset: str = ""
 
 
@@ -406,28 +425,29 @@ _VERSIONS: Final = _Texts()
 
 
 def texts_of_link(giver: str, taker: str) -> _Texts:
-    """How to say why a link of the space `taker` does not fit an export. It leaves out what it does not know."""
+    """Return the templates for a link in space `taker` that does not match an export. Links ignore unknown fields."""
     return texts_of_message(giver, taker)._replace(field="", unset="")
 
 
 def texts_of_message(giver: str, taker: str) -> _Texts:
-    """How to say why the space `taker` does not take what another one sends."""
+    """Return the templates for a message from space `giver` that space `taker` does not accept."""
     return _Texts(
         other=f"it is {{}} in {giver} and {{}} in {taker}",
         member=f"{{!r}} is {{}} in {giver} and {{}} in {taker}",
         members=f"{{}} has {{}} only in {giver}",
         field=f"{{}} has {{}} only in {giver}",
-        needed=f"{{}} is needed in {taker}, and not in {giver}",
+        needed=f"{{}} is required in {taker} but missing in {giver}",
         default=f"{{}} has a default only in {giver}",
-        unset=f"{{}} has {{}} only in {giver}: messages that set it are refused until {taker} has it",
+        unset=f"{{}} has {{}} only in {giver}: messages that set it are rejected until {taker} has it",
     )
 
 
 def unreadable(old: StateType, new: StateType, *, wire: bool = False, texts: _Texts = _VERSIONS) -> str:
-    """Why values of type `old` cannot be read as `new`; empty when they can.
+    """Explain why values of type `old` cannot be read as `new`. Returns an empty string if they can.
 
-    wire: whether they come from clients of the old code. Then a record may not have lost a field, and every reason is named.
-    texts: how to say why, if the types are not versions of one.
+    wire: whether the values come from clients of the old code. If so, a record must not lose fields, and all reasons are
+    listed.
+    texts: the message templates, if the types are not two versions of one type.
     """
     return _unreadable(old, new, wire, set(), texts)
 
@@ -455,13 +475,13 @@ def _unreadable(old: StateType, new: StateType, wire: bool, seen: set[tuple[int,
         readable = wire and (named or type(new) in _ALSO_READ_AS.get(type(old), ()))
         return "" if readable else texts.other.format(old.name, new.name)
     if getattr(old, "key_field", None) != getattr(new, "key_field", None):
-        return "its rows have another key"
+        return "the key of its rows changed"
     parts = [(getattr(old, part), getattr(new, part)) for part in PARTS if isinstance(getattr(old, part, None), StateType)]
     if not parts and (old.name != new.name or old.json_schema({}) != new.json_schema({})):
         return texts.other.format(old.name, new.name)
     if wire and isinstance(old, DictType) and isinstance(old.key, FixedTupleType | TupleType):
         was, now = old.key, new.key  # type: ignore[attr-defined]
-        if was.json_schema({}) != now.json_schema({}):  # the text of such a key has one form only
+        if was.json_schema({}) != now.json_schema({}):  # such a key has only one string encoding
             return texts.other.format(shown(was), shown(now))
     return next((why for one, other in parts if (why := _unreadable(one, other, wire, seen, texts))), "")
 
@@ -489,7 +509,7 @@ def _misfits(old: MembersType, new: MembersType, wire: bool, seen: set[tuple[int
 
 
 def _tuple_unreadable(old: FixedTupleType, new: FixedTupleType, seen: set[tuple[int, int]], texts: _Texts) -> str:
-    """Of messages. Clients send an array, so members of the same place must be of the same name."""
+    """Compare tuple types in messages. Clients send an array, so members at the same position must have the same name."""
     both = min(len(old.items), len(new.items))
     if old.of is not tuple and new.of is not tuple and old.names[:both] != new.names[:both]:
         return texts.other.format(shown(old), shown(new))

@@ -1,6 +1,6 @@
-"""`Declaration`: everything that a document class declares, as class_reader.py has read it.
+"""`Declaration`: everything that a document class declares, as read by class_reader.py.
 
-Invariant: it does not change after `read_class` has returned it.
+Invariant: it does not change after `read_class` returns it.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ if TYPE_CHECKING:
     from cluster.documents.handlers.flows import FlowDeclaration, StepDeclaration
 
 NO_CONSTRUCT: Final = Channel(CONSTRUCT_CHANNEL, do_nothing, (), None)
-"""The constructor of classes without one: it takes no parameters."""
+"""The default constructor, which takes no parameters."""
 
 
 class InvalidDeclaration(Exception):
-    """A class cannot be a document.
+    """Raised when a class is not a valid document class.
 
-    findings: (function or class, code, reason, replacement) of each reason.
+    findings: a tuple (function or class, code, reason, replacement) for each error.
     """
 
     def __init__(self, findings: list[tuple[object, str, str, str]]) -> None:
@@ -42,7 +42,10 @@ class InvalidDeclaration(Exception):
 
 @dataclass(slots=True, frozen=True)
 class Hook:
-    """An `@on.upgrade` hook. takes_before: it is given the old fields."""
+    """An `@on.upgrade` hook, which migrates a document from an earlier version.
+
+    takes_before: whether the hook receives the old fields.
+    """
 
     function: Callable[..., None]
     takes_before: bool
@@ -50,12 +53,12 @@ class Hook:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Declaration:
-    """Everything that a document class declares."""
+    """The fields, handlers, policies and views that a document class declares."""
 
     cls: type[Document]
     version: int
     semantics: int
-    """The rules of its code (see meter.py)."""
+    """The runtime version of the code (see meter.py)."""
     engine: str = ""
     """See runtime.Program."""
     fields: dict[str, FieldSpec] = field(default_factory=dict)
@@ -63,57 +66,57 @@ class Declaration:
     alarms: dict[str, Channel] = field(default_factory=dict)
     answers: dict[str, Answering] = field(default_factory=dict)
     after_sends: frozenset[str] = frozenset()
-    """Those of them that only hear what came of a `ctx.send`. No worker answers them."""
+    """The answer handlers that only receive the result of a `ctx.send`. Workers never answer them."""
     blobs: BlobFields = field(default_factory=lambda: BlobFields({}))
     construct: Channel | None = None
     missing: Channel | None = None
-    """Construction without parameters, if whoever comes first creates the document."""
+    """The parameterless constructor, if the document is created on first access."""
     delete: Channel | None = None
     connect: Channel | None = None
     disconnect: Channel | None = None
-    """Both or none: what a class lacks of the two does nothing."""
+    """Both are set or neither is. If a class defines only one, the other is a no-op."""
     gate: Callable[..., bool] | None = None
     command_gate: Callable[..., bool] | None = None
-    """The gate that commands ask. It differs from `gate` only in code of formats 1 to 3, where it ignores overrides."""
+    """The gate for commands. It differs from `gate` only in formats 1 to 3, where it ignores overrides."""
     listing: StatelessGate | None = None
-    """Says who may list all documents, besides owners and operators."""
+    """Decides who may list all documents, in addition to owners and operators."""
     public: tuple[str, ...] = ()
     guarded: tuple[Guarded, ...] = ()
     views: tuple[View, ...] = ()
     exports: tuple[Export, ...] = ()
     aggregates: dict[str, AggregateDeclaration] = field(default_factory=dict)
     counted: tuple[Export, ...] = ()
-    """The exports that aggregates add up."""
+    """The exports that aggregates use."""
     links: tuple[Linked, ...] = ()
     sources: tuple[Source, ...] = ()
     class_policies: tuple[Callable[..., bool], ...] = ()
     refusals: tuple[type[Refused], ...] = ()
-    """Those of the whole bundle, and so are events."""
+    """The refusals of the entire bundle. `events` also covers the entire bundle."""
     foreign: frozenset[str] = frozenset()
-    """Names of refusals and events that only other documents of the bundle use."""
+    """The names of refusals and events that only the bundle's other document classes use."""
     documents: tuple[type[Document], ...] = ()
-    """The document classes of the bundle, each of which can have its own space. Bases and dependencies are left out."""
+    """The bundle's document classes, excluding bases and dependencies. Each can have its own space."""
     routes: Routes = field(default_factory=Routes)
     events: tuple[type[Event], ...] = ()
     presence: PresenceField | None = None
     flows: dict[str, FlowDeclaration] = field(default_factory=dict)
     classes: dict[str, type] = field(default_factory=dict)
-    """Those of the code by name, if it has flows: their variables may be of them."""
+    """The bundle's classes by name, if the document has flows. Flow variables may be instances of them."""
     upgrades: dict[int, Hook] = field(default_factory=dict)
-    """By the version that they start from."""
+    """The document's upgrade hooks, by source version."""
     record_upgrades: dict[tuple[int, type[Record]], Callable[..., Record]] = field(default_factory=dict)
-    """Hooks for records, by the version that they start from and the class that they return."""
+    """The record upgrade hooks, by source version and returned class."""
     warnings: list[tuple[str, str]] = field(default_factory=list)
-    """What can never work or is probably a mistake, each with the name of its member. The rest of the class works."""
+    """(member, message) for each member that cannot work or is probably a mistake. The rest of the class works."""
     exposures: list[str] = field(default_factory=list)
-    """What code of formats 1 to 3 may expose, because it must replay unchanged. Only a new deployment ends that."""
+    """Possible data exposures in code of formats 1 to 3, which must replay unchanged. Only a new deployment removes them."""
 
     @property
     def handlers(self) -> frozenset[str]:
-        """Names that something pending may name."""
+        """The names that a pending alarm, ask or flow can refer to."""
         return frozenset(self.alarms) | frozenset(self.answers) | self.steps.keys()
 
     @property
     def steps(self) -> dict[str, StepDeclaration]:
-        """The awaits of all flows: "checkout.receipt"."""
+        """The awaits of all flows, by names such as "checkout.receipt"."""
         return {f"{flow.name}.{step.name}": step for flow in self.flows.values() for step in flow.steps.values()}

@@ -1,10 +1,10 @@
-"""What authors write: the base class `Document`, and the namespaces `on`, `read` and `field`.
+"""The author API: the base class `Document`, and the namespaces `on`, `read` and `field`.
 
-The namespace says what a function may do. Functions under `on` may write, functions under `read` may not, `field` declares
-state. Decorators only mark functions. class_reader.py reads the marks when the bundle is loaded.
+The namespace determines what a function may do: functions under `on` may write, and functions under `read` may not. `field`
+declares state. Decorators only mark functions; class_reader.py reads the marks when the bundle is loaded.
 
-Invariant: an instance of a document stores nothing but its StateRoot. Undeclared attributes raise, and a loaded class
-cannot be changed. So nothing outlives a command except declared state.
+Invariant: a document instance stores only its StateRoot. Undeclared attributes raise, and a loaded class is immutable, so only
+declared state outlives a command.
 """
 
 from __future__ import annotations
@@ -41,14 +41,15 @@ RESERVED: Final = frozenset({"on", "read", "field"})
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """The mark that a decorator leaves on a function.
+    """The metadata that an `on` or `read` decorator attaches to a function.
 
     kind: construct, message, alarm, answer, link, connect, disconnect, delete, upgrade, gate, listing, policy, view, export,
     read-http or write-http.
-    allow: the policy of a message, or the policy that opens an export.
-    since: the version that an upgrade hook starts from. record: the class of records that it returns.
-    method, path: of an HTTP handler.
-    link: the link whose news a handler is told of.
+    allow: the policy of a message or an export.
+    since: the source version of an upgrade hook.
+    record: the record class that an upgrade hook returns.
+    method, path: the route of an HTTP handler.
+    link: the link whose updates call the handler.
     """
 
     kind: str
@@ -69,35 +70,35 @@ class Mark:
 
 
 def marks_of(function: object) -> tuple[Mark, ...]:
-    """The marks of all decorators of a function, the innermost first."""
+    """Return the marks of all decorators of a function, innermost first."""
     marks: tuple[Mark, ...] = getattr(function, _MARKS, ())
     return marks
 
 
 def class_of(function: Callable[..., Any]) -> type[Document] | None:
-    """The document class in whose body a function is written, or by whose name an inherited one was reached."""
+    """Return the document class that defines a function, or through which an inherited function was accessed."""
     found = getattr(sys.modules.get(function.__module__), function.__qualname__.rpartition(".")[0], None)
     return found if isinstance(found, type) and issubclass(found, Document) else None
 
 
 def marked(function: F, mark: Mark) -> F:
-    """Leave a mark on a function, as a decorator does."""
+    """Attach a mark to a function."""
     if not callable(function) and METER.semantics >= 2:
-        raise TypeError(f"{mark} marks functions, and this is a {type(function).__name__}")
+        raise TypeError(f"{mark} can only decorate a function, not a {type(function).__name__}")
     check_loading(str(mark))
-    before = marks_of(function) if METER.semantics >= 2 else ()  # before 2 only the outermost counts
+    before = marks_of(function) if METER.semantics >= 2 else ()  # in format 1, only the outermost counts
     setattr(function, _MARKS, (*before, mark))
     return function
 
 
 def _check_policy(name: str, policy: object) -> None:
-    """Raise TypeError unless the argument of a declaration is a function that can say who may do something."""
+    """Raise TypeError unless the argument of a declaration is None or a function with a policy's two parameters."""
     fits = policy is None or (inspect.isfunction(policy) and len(inspect.signature(policy).parameters) == 2)
     check_option(name, policy, fits, "the name of a @read.policy that takes (self, who: Principal)")
 
 
 def _routed(mark: Mark) -> Callable[[F], F]:
-    if inspect.isfunction(mark.path):  # `@read.http` without its path: refused when the class is read
+    if inspect.isfunction(mark.path):  # `@read.http` without a path; rejected when the class is read
         return marked(mark.path, mark)
 
     def decorate(function: F) -> F:
@@ -183,7 +184,7 @@ class _On:
         def decorate(function: F) -> F:
             return marked(function, Mark("link", link=linked))
 
-        return marked(decorate, Mark("link"))  # `@on.link` without a link leaves this in the class, which is refused
+        return marked(decorate, Mark("link"))  # a bare `@on.link` leaves this in the class, where it is rejected
 
     def connect(self, handler: F) -> F:
         """Runs when a watch opens: `(self, ctx)`.
@@ -342,10 +343,10 @@ class _Field:
 
 
 def _options(default: Any, visibility: Any, key: Any, index: Any, window: Any, add: Any, was: Any) -> FieldOptions:
-    """What a field declares. Raises TypeError for an argument of the wrong kind."""
-    check_option("key", key, key is None or type(key) is str, 'the name of a field of the rows: key="name"')
+    """Validate and return the options of a field. Raises TypeError for an argument of the wrong type."""
+    check_option("key", key, key is None or type(key) is str, 'the name of a row field: key="name"')
     names = type(index) is tuple and all(type(name) is str for name in index)
-    check_option("index", index, names, 'the names of fields of the rows: index=("name",)')
+    check_option("index", index, names, 'a tuple of row field names: index=("name",)')
     check_option("window", window, window is None or isinstance(window, Window), "window=latest(50)")
     check_option("was", was, was is None or type(was) is str, 'the name in the previous version: was="name"')
     _check_policy("add", add)
@@ -373,7 +374,7 @@ def is_policy(function: object) -> bool:
 
 
 class DocumentType(type):
-    """The metaclass of documents: instances have no `__dict__`, and a loaded class cannot be changed."""
+    """The metaclass of documents. It gives instances no `__dict__` and makes a loaded class immutable."""
 
     def __new__(cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **options: Any) -> DocumentType:
         namespace.setdefault("__slots__", ())
@@ -387,7 +388,7 @@ class DocumentType(type):
     def __delattr__(cls, name: str) -> None:
         raise AttributeError(f"class {cls.__name__} cannot be changed")
 
-    if not TYPE_CHECKING:  # it would take any name for an attribute
+    if not TYPE_CHECKING:  # a type checker would then accept any attribute name
 
         def __getattribute__(cls, name: str) -> Any:
             found = type.__getattribute__(cls, name)
@@ -395,8 +396,9 @@ class DocumentType(type):
 
 
 def _named_by(cls: type[Document], name: str, function: FunctionType) -> FunctionType:
-    """A message or export that a class inherits, as one of its own: `ctx.send(Purse.receive, ...)` means purses, also if a base
-    of `Purse` has the handler.
+    """Return a copy of an inherited message handler or export that belongs to `cls`.
+
+    This makes `ctx.send(Purse.receive, ...)` address a `Purse` even if a base class defines the handler.
     """
     if name in vars(cls) or METER.semantics < 2 or not any(mark.kind in ("message", "export") for mark in marks_of(function)):
         return function
@@ -453,8 +455,8 @@ class Document(metaclass=DocumentType):
         Raises InvalidBundle if the class cannot be deployed, or the constructor's error. See cluster.simulate.
         """
         if METER.runs and METER.semantics >= 4:
-            raise TypeError("simulate is for tests: the code of a document cannot call it")
-        # Imported by name because a simulation runs a whole node, which is far above this layer. Only tests call this.
+            raise TypeError("simulate is only for tests and cannot be called from document code")
+        # Imported dynamically because a simulation runs an entire node, which is a much higher layer. Only tests call this.
         simulation = importlib.import_module("cluster.simulate")
         made: Simulation = simulation.simulate(
             cls,
@@ -486,7 +488,7 @@ class Document(metaclass=DocumentType):
             raise TypeError(f'on_missing of {cls.__name__} must be "create" or "refuse"')
         cls._moot_creates_missing = on_missing == "create"
         if not isinstance(version, int) or version < 1 or (version is True and METER.semantics >= 2):
-            raise TypeError(f"version of {cls.__name__} must be a positive whole number")
+            raise TypeError(f"version of {cls.__name__} must be a positive integer")
         cls._moot_version = version
 
 
@@ -496,7 +498,7 @@ else:
     _Anything = object
 
 
-class Before(_Anything):  # type: ignore[misc]  # it is what the old class was, so `replace` makes a record of it
+class Before(_Anything):  # type: ignore[misc]  # typed as Any, so that `replace` accepts it as a record
     """The old fields of a document or record, read-only, in an upgrade hook.
 
     Records, named tuples, frozen classes and Enum members are instances of the new class if it still has all their fields. In a
@@ -513,10 +515,10 @@ class Before(_Anything):  # type: ignore[misc]  # it is what the old class was, 
         object.__setattr__(self, "_moot_record", record)
 
     def _moot_replace(self, /, **changes: Any) -> Record:
-        """dataclasses.replace: the new record, with the old values of fields that it still has."""
+        """Implement `dataclasses.replace`: return the new record, with the old values of the fields that it still has."""
         record: type[Record] | None = self._moot_record
         if record is None:
-            raise TypeError("only records can be replaced: set the fields of the document")
+            raise TypeError("replace() works only on records: assign the document's fields directly")
         kept = [name for name in record_type_of(record).fields if name not in changes and _has_field(self._moot_old, name)]
         return record(**{name: getattr(self, name) for name in kept}, **changes)
 
@@ -540,7 +542,10 @@ def _has_field(owner: object, name: str) -> bool:
 
 
 class FieldDescriptor:
-    """An attribute of a document whose value is in its StateRoot. declared: what it replaces in the body of its class."""
+    """A descriptor that stores a document's field in its StateRoot.
+
+    declared: the value that the descriptor replaced in the class body.
+    """
 
     __slots__ = ("_moot_declared", "name")
 

@@ -1,10 +1,10 @@
-"""`link` and `links`: attributes of a document that have what other documents export, as it last arrived.
+"""`link` and `links`: document attributes that hold the last received exports of other documents.
 
     class Room(Document):
         host: str = field.public("")
         card = link(Profile.card, key=lambda self: self.host)
 
-`self.card` is a Maybe. The key is computed from the state whenever it is read, so a value of another key is never shown.
+`self.card` is a Maybe. The key is recomputed from the state on every read, so the attribute never returns another key's value.
 """
 
 from __future__ import annotations
@@ -35,16 +35,17 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 LINKS_MAX: Final = 16
-"""Links of one class."""
+"""Maximum number of links per class."""
 _UNFIT: Final = (TypeError, ValueError, InvalidName)
-"""What a type raises for a value that is not one of its own."""
+"""The exceptions that a state type raises for an invalid value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A link as its author writes it. `read_links` puts a `Linked` in its place.
+    """The declaration of a link in a class body. `read_links` replaces it with a `Linked` descriptor.
 
-    many: whether `keys` gives several. steps: what it may use for that.
+    many: whether `keys` returns several keys.
+    steps: the step budget for computing the keys.
     """
 
     export: Callable[..., Any]
@@ -53,7 +54,7 @@ class Link:
     steps: int = KEYS_STEPS_MAX
 
     def __set__(self, document: Document, value: object) -> None:
-        """Says that this is no constant. It is never called: see `Linked`."""
+        """Distinguishes a link from a constant. It is never called, because `Linked` replaces this object."""
 
 
 def link(export: Callable[[Any], T], *, key: Callable[[Any], str | Principal | None]) -> Maybe[T]:
@@ -69,10 +70,12 @@ def links(export: Callable[[Any], T], *, keys: Callable[[Any], Iterable[str | Pr
 
 
 class Linked:
-    """The attribute of a document that a link became.
+    """The descriptor that implements a link attribute of a document.
 
-    prefix: `space.export`, which with a key is the name of a source (see handlers/links.py). type: of the exported values.
-    handler: what is told of news. steps: see Link.
+    prefix: `space.export`. Together with a key, it names a source (see handlers/links.py).
+    type: the type of the exported values.
+    handler: the handler that updates call, if any.
+    steps: see `Link`.
     """
 
     __slots__ = ("_link", "handler", "name", "prefix", "steps", "type")
@@ -86,11 +89,11 @@ class Linked:
         self.handler: Channel | None = None
 
     def is_of(self, link: object) -> bool:
-        """Whether this link became the attribute."""
+        """Whether this descriptor was created from `link`."""
         return self._link is link
 
     def sources(self, document: Document) -> dict[str, str]:
-        """The sources that are linked to, by their keys. Raises what the author's function raises, TypeError or InvalidName."""
+        """Return the linked sources by key. Raises TypeError, InvalidName, or any error of the author's function."""
         charge(4)
         enter_call()
         try:
@@ -101,7 +104,7 @@ class Linked:
             if not self._link.many:
                 found = [] if given is None or given == "" else [given]
             elif type(given) in (str, Principal):
-                raise TypeError("`keys` gives several keys, such as a list: for one document use `link`")
+                raise TypeError("`keys` must return several keys, such as a list: use `link` for a single document")
             else:
                 found = list(islice(given, KEYS_MAX + 1))
             keys = list(map(target_of, found))
@@ -121,14 +124,14 @@ class Linked:
         return found if self._link.many else next(iter(found.values()), NOTHING)
 
     def __set__(self, document: Document, value: object) -> None:
-        raise AttributeError(f"{self.name} is a link: it has what another document exports")
+        raise AttributeError(f"{self.name} is a link to another document's export and cannot be assigned")
 
     def arrived(self, document: Document, key: str) -> Maybe[Any]:
-        """What it has of one document, for code that has computed the key itself."""
+        """Return the value received from one document, for callers that have already computed the key."""
         return self._maybe(document._moot_root.get(LINKS_FIELD).get(f"{self.prefix}/{key}"))
 
     def misfit(self, body: bytes) -> str:
-        """Why a value that arrived is none of the link's type; empty if it is. Then the attribute is an empty Maybe."""
+        """Explain why a received value does not match the link's type, or return "" if it does. A mismatch reads as empty."""
         try:
             _read(self.type, body)
         except _UNFIT as error:
@@ -143,7 +146,7 @@ class Linked:
 
 
 def _read(kind: StateType, body: bytes) -> Any:
-    """The value that arrived. Raises one of `_UNFIT`."""
+    """Decode a received value. Raises one of `_UNFIT`."""
     value = canonical_json.decode(body)
     try:
         return kind.from_json(value)
@@ -152,16 +155,16 @@ def _read(kind: StateType, body: bytes) -> Any:
 
 
 class _Arrived(Maybe[Any]):
-    """What arrived from another document. It is read when the author's code looks at it, which may need one of many."""
+    """A Maybe that decodes a linked value lazily, because author code may need only one of many linked values."""
 
     def __init__(self, type: StateType, body: bytes, position: Position) -> None:
         vars(self).update(_moot_type=type, _moot_body=body, position=position)
 
-    __class__ = property(lambda self: Maybe)  # it equals others of its value
+    __class__ = property(lambda self: Maybe)  # so that it equals a plain Maybe with the same value
 
     @cached_property
     def _moot_read(self) -> Maybe[Any]:
-        """Nothing if the source runs code whose values do not fit."""
+        """The decoded value, or an empty Maybe if the source's code exports an incompatible type."""
         body = vars(self)["_moot_body"]
         charge_items(len(body))
         try:
@@ -178,7 +181,7 @@ class _Arrived(Maybe[Any]):
         return self._moot_read.present
 
 
-_Arrived.__name__ = _Arrived.__qualname__ = Maybe.__name__  # and is shown like them
+_Arrived.__name__ = _Arrived.__qualname__ = Maybe.__name__  # so that it prints like a plain Maybe
 
 
 def read_links(
@@ -186,15 +189,17 @@ def read_links(
     type_of: Callable[[Callable[..., Any]], StateType | None],
     refuse: Callable[[object, str, str, str], None],
 ) -> tuple[Linked, ...]:
-    """The links of a class, which are ready to be read then. type_of: the type of what a function returns. refuse: is told of
-    each thing that does not fit.
+    """Read the links of a class and install their descriptors.
+
+    type_of: returns the result type of a function.
+    refuse: called for each error.
     """
     found = []
     for owner, name, link in _links_of(cls):
         place = (owner, name)
         if not callable(link.keys):
             way_out = "write a function of the document: key=lambda self: self.host"
-            refuse(place, "link", f"{name}: what says which document is meant is a {type(link.keys).__name__}", way_out)
+            refuse(place, "link", f"{name}: the key must be a function, not a {type(link.keys).__name__}", way_out)
             continue
         space, why = _space_of(link.export, cls)
         if why:
@@ -202,7 +207,7 @@ def read_links(
             continue
         kind = type_of(link.export)
         if kind is not None and holds_blobs(kind):
-            refuse(place, "link", f"{name} has a blob, whose bytes stay with its document", "export its hash")
+            refuse(place, "link", f"{name} contains a blob, which cannot be shared between documents", "export its hash")
         elif kind is not None:
             found.append(Linked(name, link, f"{space}.{link.export.__name__}", kind))
             setattr(owner, name, found[-1])
@@ -212,7 +217,7 @@ def read_links(
 
 
 def _links_of(cls: type[Document]) -> Iterator[tuple[type, str, Link]]:
-    """The links of a class and its bases: the class that has each, its name, and itself."""
+    """Yield (defining class, name, link) for each link of a class and its bases."""
     for owner in reversed(cls.__mro__):
         for name, value in list(vars(owner).items()):
             if isinstance(value, Link) and inspect.getattr_static(cls, name) is value:
@@ -220,17 +225,17 @@ def _links_of(cls: type[Document]) -> Iterator[tuple[type, str, Link]]:
 
 
 def _space_of(export: Any, cls: type[Document]) -> tuple[str, str]:
-    """The space of the documents that have this export, and why there is none. Empty: the space of the linking document."""
+    """Return (space, error) for the documents that have this export. An empty space means the linking document's own."""
     if not inspect.isfunction(export) or not any(mark.kind == "export" for mark in marks_of(export)):
-        return "", "what it links to is no export"
+        return "", "the link's target is not an export"
     source = class_of(export)
     if source is None:
-        return "", f"{export.__qualname__} is in no document class"
+        return "", f"{export.__qualname__} is not defined in a document class"
     if issubclass(cls, source):
         return "", ""
     space = source._moot_space
     try:
         check_space(space)
     except InvalidName as error:
-        return "", f"{error}; say it in the class: space=..."
+        return "", f"{error}; declare the space in the class: space=..."
     return space, ""

@@ -1,8 +1,7 @@
-"""Messages of other document classes, as a document sends them: `ctx.send(Purse.receive, "ann", 5)`.
+"""Builds the messages that a document sends to other documents: `ctx.send(Purse.receive, "ann", 5)`.
 
-The handler that is named says in which space the target is, what its message is called, and which parameters it takes. So a
-wrong parameter fails where it is written. The target's own code checks the message again when it arrives, because it may be
-another version.
+The named handler determines the target's space, the channel and the parameter types, so a wrong argument fails at the call
+site. The target validates the message again on arrival, because it may run a different code version.
 """
 
 from __future__ import annotations
@@ -25,6 +24,8 @@ from cluster.shardmap.map import SYSTEM_SPACE
 
 
 class _Parameter(NamedTuple):
+    """A parameter of the handler that a message is sent to."""
+
     name: str
     type: StateType
     required: bool
@@ -32,8 +33,11 @@ class _Parameter(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """owner: the class that takes it. name: of the handler. defaults: of the records in its parameters, as JSON (see
-    newer_values.py); empty if they have none.
+    """The signature of a message handler, as seen by a document that sends to it.
+
+    owner: the document class that handles the message.
+    name: the name of the handler.
+    defaults: the field defaults of the records in its parameters, as JSON (see newer_values.py). Empty if there are none.
     """
 
     owner: type[Document]
@@ -42,8 +46,9 @@ class Message:
     defaults: bytes
 
     def space_for(self, sender: type) -> str:
-        """Where a document of class `sender` sends it; empty for its own space. A class means that by its own name, wherever it
-        is deployed. Raises InvalidName or ValueError.
+        """Return the target space for a sender of class `sender`. Raises InvalidName or ValueError.
+
+        Returns "" for the sender's own space: a class that names itself means that space, wherever it is deployed.
         """
         if issubclass(sender, self.owner):
             return ""
@@ -51,23 +56,23 @@ class Message:
         check_space(space)
         if space == SYSTEM_SPACE:
             raise ValueError(
-                f"documents send nothing to the space {space}: say in which one {self.owner.__name__} is, space=..."
+                f"cannot send messages to the space {space}: declare the space of {self.owner.__name__} (space=...)"
             )
         return space
 
     def payload(self, args: tuple[object, ...]) -> bytes:
-        """Positional arguments as canonical JSON. Raises TypeError or ValueError."""
+        """Encode positional arguments as canonical JSON. Raises TypeError or ValueError."""
         return bound(f"after the key of the document, {self.name}", self.parameters, args)
 
 
 _MESSAGE: Final = "_moot_message"
-"""Where a handler keeps its message, which is forgotten with its class then."""
+"""The attribute that caches a `Message` on its handler, so that it is freed together with the class."""
 
 
 def message_of(handler: Callable[..., Any]) -> Message:
-    """The message that a handler takes. Raises TypeError or ValueError."""
+    """Return the `Message` for a handler. Raises TypeError or ValueError."""
     if not inspect.isfunction(handler) or not any(mark.kind == "message" for mark in marks_of(handler)):
-        raise TypeError("what is sent is an @on.message handler of a document class, such as Purse.receive")
+        raise TypeError("the message must be an @on.message handler of a document class, such as Purse.receive")
     found: Message | None = getattr(handler, _MESSAGE, None)
     if found is None:
         with uncounted():
@@ -79,35 +84,35 @@ def message_of(handler: Callable[..., Any]) -> Message:
 def _read(handler: Callable[..., Any]) -> Message:
     owner = class_of(handler)
     if owner is None:
-        raise TypeError(f"{handler.__qualname__} is in no document class")
+        raise TypeError(f"{handler.__qualname__} is not defined in a document class")
     hints = get_type_hints(handler, include_extras=True)
     parameters = []
     for parameter in list(inspect.signature(handler).parameters.values())[2:]:
         annotation = hints.get(parameter.name)
         kind = state_type(TYPES_BY_GUARD.get(annotation, annotation), owner=owner)
         if holds_blobs(kind):
-            raise TypeError(f"{handler.__qualname__} takes a blob, whose bytes stay with its document: send its hash")
+            raise TypeError(f"{handler.__qualname__} takes a blob, which cannot be sent between documents: send its hash")
         parameters.append(_Parameter(parameter.name, kind, parameter.default is parameter.empty))
     defaults = defaults_of(parameter.type for parameter in parameters)
     return Message(owner, handler.__name__, tuple(parameters), canonical_json.encode(defaults) if defaults else b"")
 
 
 def target_of(key: object) -> str:
-    """The key of another document. A Principal stands for its text. Raises TypeError or InvalidName."""
+    """Validate the key of another document. A Principal is converted to a string. Raises TypeError or InvalidName."""
     text = str(key) if type(key) is Principal else key
     if type(text) is not str:
-        raise TypeError(f"the key of a document is a text or a Principal, not {type(key).__name__}")
+        raise TypeError(f"a document key must be a str or a Principal, not {type(key).__name__}")
     check_key(text)
     return text
 
 
 def bound(name: str, parameters: Any, args: tuple[object, ...]) -> bytes:
-    """Positional arguments as the canonical payload of a handler. Raises TypeError or ValueError."""
+    """Encode positional arguments as a handler's canonical payload. Raises TypeError or ValueError."""
     if len(args) > len(parameters):
         raise TypeError(f"{name} takes {len(parameters)} arguments, {len(args)} were given")
     missing = [parameter.name for parameter in parameters[len(args) :] if parameter.required]
     if missing:
-        raise TypeError(f"{name} needs {missing[0]!r}")
+        raise TypeError(f"{name} requires the argument {missing[0]!r}")
     members = {}
     METER.sends = True
     try:
@@ -116,7 +121,7 @@ def bound(name: str, parameters: Any, args: tuple[object, ...]) -> bytes:
             try:
                 members[parameter.name] = parameter.type.to_json(parameter.type.admit(value))
             except (TypeError, ValueError) as error:
-                if METER.semantics >= 2 and len(error.args) == 1:  # others make their text from several
+                if METER.semantics >= 2 and len(error.args) == 1:  # other errors build their message from several arguments
                     error.args = (f"{parameter.name}: {error.args[0]}",)
                 raise
     finally:

@@ -1,11 +1,11 @@
-"""Reads values of another space, whose code may have newer records: with fields that the code here does not know.
+"""Forward compatibility for values from another space, whose records may have fields that the local code does not know.
 
-Two spaces are never deployed at the same moment. So a new field with a default must not part them, whichever comes first.
+Two spaces are never deployed atomically, so adding a field with a default must work whichever space is deployed first.
 
-- What a document exports is read without such fields. Nothing is lost: a link keeps the whole value, and newer code reads it.
-- What a document sends runs once. So a field is only left out if it has its default, as if the sender did not know it either.
-  Any other value would be lost for good, and the message is refused.
-- The result of a message is read without such fields. The message has run, so its sender has to hear of it.
+- Unknown fields of an export are ignored. Nothing is lost, because a link stores the entire value for newer code to read.
+- A message is executed only once, so an unknown field is dropped only if it has its default value. Any other value would be
+  lost permanently, so the message is rejected.
+- Unknown fields in the result of a message are ignored. The message was executed, so its sender must receive the result.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from cluster.documents.state.tuples import FixedTupleType
 from cluster.documents.state.types import MembersType, OptionalType, Schema
 
 Defaults = Mapping[str, Mapping[str, Any]]
-"""The defaults of records as JSON, by the names of the records and of their fields."""
+"""The field defaults of records as JSON, by record name and field name."""
 
 
 def defaults_of(kinds: Iterable[StateType]) -> Defaults:
-    """The defaults of all records in these types."""
+    """Return the field defaults of all records in these types."""
     definitions: dict[str, Schema] = {}
     for kind in kinds:
         kind.json_schema(definitions)
@@ -36,9 +36,9 @@ def defaults_of(kinds: Iterable[StateType]) -> Defaults:
 
 
 def without_unknown(kind: StateType, value: Any, defaults: Defaults | None = None) -> Any:
-    """Decoded JSON without fields that the records of this type do not have. A value of another type stays as it is.
+    """Remove from decoded JSON the fields that this type's records do not have. A value of another type is unchanged.
 
-    defaults: of the sender's records. Then only fields that have theirs are left out.
+    defaults: the sender's record defaults. If given, only fields that have their default value are removed.
     """
     if isinstance(kind, OptionalType):
         return without_unknown(kind.inner, value, defaults)

@@ -1,7 +1,7 @@
-"""Finds members of a subclass that look narrower than those of its base, or as narrow, and would show more.
+"""Detects subclass members that appear at least as restrictive as those they override, but would expose more.
 
-Newly deployed code is refused for a field that only seems hidden, and `moot status` reports one in code of formats 1 to 3. A
-dropped policy may be meant, so it gets a warning. Overrides of policies are in policies.py.
+A field that only appears to be hidden causes new code to be rejected; for code of formats 1 to 3, `moot status` reports it.
+Dropping a policy may be intentional, so it only produces a warning. policies.py handles overrides of policies.
 """
 
 from __future__ import annotations
@@ -15,29 +15,29 @@ from cluster.documents.declaration.policies import Problem
 from cluster.documents.state import FieldOptions
 
 _GUARDED: Final = frozenset({"message", "export", "read-http", "write-http"})
-"""Kinds of marks that take `allow=` or `to=`."""
+"""The decorator kinds that take `allow=` or `to=`."""
 
 
 def ignored_narrowing(cls: type, name: str, owner: type) -> Iterator[Problem]:
-    """What would not hide a visible field of a document. owner: the last class that annotates it."""
+    """Yield the overrides that fail to hide a visible field. `owner` is the last class that annotates the field."""
     for kind in cls.__mro__[: cls.__mro__.index(owner)]:
         member = vars(kind).get(name)
-        # A view with the name of a field has a finding of its own.
+        # A view with the name of a field is reported separately.
         if hasattr(type(member), "__get__") and not any(mark.kind == "view" for mark in marks_of(member)):
             yield masked_field(kind, name)
     if name not in vars(owner) and any(isinstance(vars(base).get(name), FieldOptions) for base in owner.__mro__):
-        reason = f"{name} has no marker here, and would stay as visible as in the base class"
+        reason = f"{name} has no visibility marker here, so it would keep the visibility from its base class"
         yield Problem((owner, name), reason, f"write `{name}: TYPE = field.private(...)`, or repeat the marker of the base")
 
 
 def masked_field(kind: type, name: str) -> Problem:
-    """The problem of a property or a method with the name of an inherited, visible field."""
+    """Return the problem for a property or method that has the name of an inherited, visible field."""
     reason = f"{kind.__name__}.{name} overrides a field, whose stored value viewers would still see"
     return Problem((kind, name), reason, f"write `{name}: TYPE = field.private(...)`, and give this member another name")
 
 
 def dropped_policies(cls: type) -> Iterator[Problem]:
-    """The overrides of handlers and exports that name no policy, although what they override does."""
+    """Yield the overrides of handlers and exports that omit the policy of the member they override."""
     for name in dict.fromkeys(name for kind in cls.__mro__ for name in vars(kind)):
         own = _guarded_marks(inspect.getattr_static(cls, name))
         defined = [marks for kind in cls.__mro__ if (marks := _guarded_marks(vars(kind).get(name)))]

@@ -1,10 +1,10 @@
 """Resolves the policy that a declaration names, as Python resolves a method.
 
-`field.visible(is_reader)` holds the function that `is_reader` meant while the body of the class ran. A subclass may override
+`field.visible(is_reader)` captures the function that `is_reader` referred to when the class body ran. A subclass may override
 it, so every declaration that names a policy goes through `resolve_policy`.
 
-Invariant: if it is not certain which function decides, every candidate must admit the viewer. That also holds for code of
-formats 1 to 3, whose releases ignored overrides: a new release never shows more of it than the old one did.
+Invariant: if it is ambiguous which function applies, every candidate must allow the viewer. The same holds for code of formats
+1 to 3, whose releases ignored overrides, so a new release never exposes more than the old one did.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from cluster.documents.state import FieldOptions, Record
 Policy = Callable[..., bool]
 
 RESOLVING_SEMANTICS: Final = 4
-"""The first rules under which an override replaces a policy."""
+"""The first runtime version in which an override replaces a policy."""
 _ROLES: Final = frozenset({"gate", "listing"})
-"""Names that give a policy a role, as in `gate = read.gate(is_member)`. Overriding one does not override the policy."""
+"""Names that assign a role to a policy, as in `gate = read.gate(is_member)`. Overriding one does not override the policy."""
 
 
 @dataclass(frozen=True, slots=True)
 class AllOf:
-    """A policy that admits a viewer whom all of `policies` admit. One that is not a function admits nobody."""
+    """A policy that allows a viewer only if all of `policies` do. An element that is not a function denies everyone."""
 
     policies: tuple[Any, ...]
 
@@ -48,9 +48,10 @@ NOBODY: Final = AllOf((None,))
 
 
 class Problem(NamedTuple):
-    """Why a declaration would not protect what it seems to. where: a class, and the name of its member.
+    """A finding about a declaration that does not protect what it appears to protect.
 
-    refuses: False if the author may mean it. The deployment then only warns.
+    where: the class and the name of its member.
+    refuses: whether the deployment is rejected. False, for a warning, if the declaration may be intentional.
     """
 
     where: tuple[type, str]
@@ -60,20 +61,26 @@ class Problem(NamedTuple):
 
     @property
     def warning(self) -> tuple[str, str]:
-        """The name of the member, and what the author is told."""
+        """The name of the member and the warning message."""
         return self.where[1], f"{self.reason}: {self.replacement}"
 
 
 class Resolved(NamedTuple):
-    """policy: what decides. problem: what is wrong with the declaration, if anything."""
+    """The result of resolving a policy.
+
+    policy: the effective policy.
+    problem: the error in the declaration, if any.
+    """
 
     policy: Policy
     problem: Problem | None = None
 
 
 def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None = None, role: str = "") -> Resolved:
-    """The policy that decides for instances of `cls` where a declaration names `named`. owner: the class whose body has
-    that declaration. role: "gate" or "listing", if the policy is asked as that.
+    """Return the effective policy for instances of `cls` when a declaration names `named`.
+
+    owner: the class whose body contains the declaration.
+    role: "gate" or "listing", if the policy is used in that role.
     """
     if not inspect.isfunction(named):  # code of format 1 may name any value
         return Resolved(named)
@@ -82,7 +89,7 @@ def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None 
         return Resolved(NOBODY, Problem((holder or owner or cls, named.__name__), *misuse))
     resolved = _overridden(cls, named, semantics, owner, role)
     if resolved.problem is None and role and (rival := _unmarked_rival(cls, named, resolved.policy, role)):
-        reason = f"{role} is not marked as the {role}, so {named.__name__} would decide"
+        reason = f"{role} is not marked as the {role}, so {named.__name__} would be used instead"
         problem = Problem((cls, role), reason, f"override the {role} of the base under its own name, with @read.{role}")
         return Resolved(AllOf((resolved.policy, rival)), problem)
     return resolved
@@ -106,23 +113,23 @@ def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, ro
 
 
 def holder_of(cls: type, value: object) -> type | None:
-    """The class, of `cls` and its bases, whose body defines a value."""
+    """Return the class, among `cls` and its bases, whose body defines a value."""
     return next((kind for kind in reversed(cls.__mro__) if any(each is value for each in vars(kind).values())), None)
 
 
 def _names_of(cls: type, policy: Policy) -> list[str]:
-    """The names under which a class and its bases define a policy."""
+    """Return the names under which a class and its bases define a policy."""
     names = dict.fromkeys(name for kind in cls.__mro__ for name, value in vars(kind).items() if value is policy)
     return [name for name in names if name not in _ROLES or name == policy.__name__]
 
 
 def _hooks_of(cls: type, owner: type | None, role: str) -> list[str]:
-    """The names that a declaration in `owner` may mean by `anyone`, as after `may_read = anyone`."""
+    """Return the aliases of `anyone`, such as `may_read = anyone`, that a declaration in `owner` may refer to."""
     if role:
         return []
     names = [name for name in _names_of(cls, anyone) if owner is None or inspect.getattr_static(owner, name, None) is anyone]
     values = {name: inspect.getattr_static(cls, name) for name in names}
-    # `anyone` is a gate under any name, and a gate that replaces it is not meant by `allow=anyone`.
+    # `anyone` counts as a gate under any name, but `allow=anyone` does not refer to a gate that overrides it.
     return [name for name, value in values.items() if is_policy(value) or not _has_role(value)]
 
 
@@ -131,7 +138,7 @@ def _has_role(value: object) -> bool:
 
 
 def _unmarked_rival(cls: type, named: Policy, deciding: Policy, role: str) -> Policy | None:
-    """A function that another class than that of the gate calls `gate`, and that nothing asks. Likewise for the listing."""
+    """Find an unused function named `gate` (or `listing`) that is defined in a different class than the real one."""
     rival, holder = inspect.getattr_static(cls, role, None), holder_of(cls, named)
     if not inspect.isfunction(rival) or any(mark.kind != "policy" for mark in marks_of(rival)):
         return None
@@ -142,7 +149,7 @@ def _unmarked_rival(cls: type, named: Policy, deciding: Policy, role: str) -> Po
 
 
 def _mentions(function: object, name: str) -> bool:
-    """Whether the code of a function, or of one inside it, has a name."""
+    """Whether a function, or a function nested in it, uses a name."""
     codes = [underlying(function).__code__] if inspect.isfunction(function) else []
     for code in codes:
         codes += filter(inspect.iscode, code.co_consts)
@@ -150,18 +157,18 @@ def _mentions(function: object, name: str) -> bool:
 
 
 def _collision(cls: type, named: Policy, name: str) -> Problem | None:
-    """The problem of two unrelated bases that each define and use a policy of this name."""
+    """Detect two unrelated base classes that each define and use a policy with this name."""
     winner = next(kind for kind in cls.__mro__ if name in vars(kind))
     definers = [kind for kind in cls.__mro__ if vars(kind).get(name) is named]
     for user in cls.__mro__:
         if winner in user.__mro__ and not set(definers) & set(user.__mro__) and _uses(user, name, vars(winner)[name]):
-            reason = f"{user.__name__} has {name} for its own use, so where {definers[0].__name__} names it, both must admit"
+            reason = f"{user.__name__} uses its own {name}, so both policies must pass where {definers[0].__name__} uses it"
             return Problem((cls, name), reason, "give the two policies different names", refuses=False)
     return None
 
 
 def _uses(kind: type, name: str, policy: Policy) -> bool:
-    """Whether a field, a handler or a view in the body of a class names a policy."""
+    """Whether a field, handler or view in the body of a class refers to a policy."""
     members = [getattr(value, "_moot_declared", value) for value in vars(kind).values()]
     if issubclass(kind, Record):
         members += [options for _, options, owner in kind._declared.values() if owner is kind]
@@ -172,29 +179,27 @@ def _uses(kind: type, name: str, policy: Policy) -> bool:
 
 
 def _ambiguity(named: Policy, found: dict[str, Any], name: str, owner: type | None) -> tuple[str, str] | None:
-    """Why the declaration may not mean the override: it holds a function, and not the name that its author wrote."""
+    """Explain why a declaration might not refer to the override. It captures a function, not the name that the author wrote."""
     own = named.__name__
     is_borrowed = own not in found and "<" not in named.__qualname__ and named is not anyone
     other = own if is_borrowed else next((each for each in found if found[each] is not found[name]), None)
     if other is not None:
-        reason = (
-            f"{name} is overridden, and it is unclear whether a declaration means it or {other}, which was the same function"
-        )
+        reason = f"{name} is overridden, but a declaration could refer to either it or its alias {other}"
         return reason, "define each policy with its own `def`; one may call the other"
     if owner is not None and inspect.getattr_static(owner, name, named) is not named:
-        reason = f"{owner.__name__} overrides {name}, and also names {named.__qualname__}"
+        reason = f"{owner.__name__} overrides {name} but also refers to {named.__qualname__}"
         return reason, "name the override, or give the two policies different names"
     return None
 
 
 def _misfit(named: Policy, name: str, override: object) -> tuple[str, str] | None:
-    """Why a value cannot take the place of a policy."""
+    """Explain why a value cannot override a policy, and how to fix it."""
     parameters = inspect.signature(named).parameters
     form = f"write a @read.policy that takes ({', '.join(parameters)})"
     if not inspect.isfunction(override):
-        return f"{name} overrides a policy, and is not a function", form
+        return f"{name} overrides a policy but is not a function", form
     if len(inspect.signature(override).parameters) != len(parameters):
-        return f"{name} overrides a policy, and takes other parameters", form
+        return f"{name} overrides a policy but takes different parameters", form
     if is_policy(named) and not is_policy(override):
-        return f"{name} overrides a policy, and is not marked as one", "mark it with @read.policy"
+        return f"{name} overrides a policy but is not marked as one", "mark it with @read.policy"
     return wrong_parameters(override)

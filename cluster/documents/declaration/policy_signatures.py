@@ -1,8 +1,9 @@
-"""Checks that a policy expects what it is called with: its own kind of object as `self`, and the viewer last.
+"""Checks that a policy's signature matches its call: the right kind of object as `self`, and the viewer last.
 
-Policies are called by position. One that takes a row for the viewer does not fail: `who != self.banned` is true of every row.
+Policies are called with positional arguments. A policy that mistakes a row for the viewer fails open: `who != self.banned` is
+true for every row.
 
-Invariant: no annotation is evaluated here, so a command may run these checks without running code of the author.
+Invariant: no annotation is evaluated here, so a command can run these checks without running author code.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ def takes_subject(policy: Callable[..., bool]) -> bool:
 
 
 def wrong_parameters(policy: Callable[..., bool]) -> tuple[str, str] | None:
-    """Why the viewer would not arrive in the parameter that is meant for it, and what to write instead."""
+    """Return (reason, fix) if the viewer would be passed to the wrong parameter."""
     arguments, scope = _arguments(policy), underlying(policy).__globals__
     if not arguments:
         return None  # it takes `*args`, or every call fails
@@ -36,13 +37,13 @@ def wrong_parameters(policy: Callable[..., bool]) -> tuple[str, str] | None:
     is_option = bool(before) and last.default is not last.empty and not _is_viewer(last, scope)
     is_other = Principal not in kinds and any(issubclass(kind, Record | int) for kind in kinds)
     if is_option or is_other or any(_is_viewer(each, scope) for each in before):
-        reason = f"the last parameter of {policy.__name__} gets the viewer, and a row or an event comes first"
+        reason = f"the last parameter of {policy.__name__} must be the viewer, after any row or event"
         return reason, "write a policy that takes (self, row, who), (self, event, who) or (self, who)"
     return None
 
 
 def wrong_self(policy: Callable[..., bool], cls: type) -> tuple[str, str] | None:
-    """Why a policy that `cls` does not have cannot run on its instances, and what to write instead."""
+    """Return (reason, fix) if a policy that is defined outside `cls` cannot run on its instances."""
     function = underlying(policy)
     home = _look_up(function.__qualname__.rpartition(".")[0], function.__globals__)
     if not isinstance(home, type) or issubclass(cls, home) or not _reads_self(function):
@@ -59,13 +60,13 @@ def wrong_self(policy: Callable[..., bool], cls: type) -> tuple[str, str] | None
 
 
 def underlying(policy: Callable[..., Any]) -> Callable[..., Any]:
-    """The innermost function below decorators that use `functools.wraps`."""
+    """Return the innermost function under decorators that use `functools.wraps`."""
     inner: Callable[..., Any] = inspect.unwrap(policy)
     return inner if inspect.isfunction(inner) else policy
 
 
 def _arguments(policy: Callable[..., bool]) -> list[inspect.Parameter]:
-    """The positional parameters after `self`. A decorator that takes `*args` has those of the function that it wraps."""
+    """Return the positional parameters after `self`. For a decorator that takes `*args`, use the wrapped function's."""
     called = inspect.unwrap(policy, stop=lambda each: inspect.isfunction(each) and not _takes_any(each))
     parameters = inspect.signature(called, follow_wrapped=False).parameters.values()
     return [each for each in parameters if each.kind in _POSITIONAL][1:]
@@ -80,7 +81,7 @@ def _is_viewer(parameter: inspect.Parameter, scope: dict[str, Any]) -> bool:
 
 
 def _classes_in(annotation: object, scope: dict[str, Any], seen: frozenset[str] = frozenset()) -> Iterator[type]:
-    """The classes that an annotation names, also through strings, aliases, `NewType`, `Annotated` and unions."""
+    """Yield the classes that an annotation refers to, including through strings, aliases, `NewType`, `Annotated` and unions."""
     if isinstance(annotation, ForwardRef):
         annotation = annotation.__forward_arg__
     if isinstance(annotation, str):
@@ -97,7 +98,7 @@ def _classes_in(annotation: object, scope: dict[str, Any], seen: frozenset[str] 
 
 
 def _look_up(dotted: str, scope: dict[str, Any]) -> object:
-    """What a name means in a module, or None."""
+    """Resolve a dotted name in a module's scope, or return None."""
     first, *rest = dotted.split(".")
     found = scope.get(first, {"bool": bool, "int": int}.get(first))
     for name in rest:
@@ -112,7 +113,7 @@ def _reads_self(function: Callable[..., Any]) -> bool:
 
 
 def _family(kind: type) -> Iterator[type]:
-    """A class, and all that derive from it."""
+    """Yield a class and all its subclasses."""
     yield kind
     derived: list[type] = type.__subclasses__(kind)
     for each in derived:

@@ -1,14 +1,13 @@
-"""`Presence[Cursor]`: one small typed value for each connection that watches. It is in no state and in no log.
+"""`Presence[Cursor]`: one small, typed, ephemeral value per watching connection. It is not part of the state or the log.
 
     class Notes(Document):
         cursors: Presence[Cursor] = field.public()
 
-A client sets the value of its own connection. Viewers who may see the field get `{"cursors": {connection: {...}}}` as a
-part of their view. The leader of the shard keeps the values in memory and drops them with the connection. The name of a
-connection begins with its principal.
+A client sets the value for its own connection. Viewers that may see the field receive `{"cursors": {connection: {...}}}` as
+part of their view. The shard leader keeps the values in memory and drops each when its connection ends. A connection's name
+starts with its principal.
 
-Invariant: author code never sees presence. So handlers, views, exports, histories and replicas do not depend on who is
-connected.
+Invariant: author code cannot read presence, so handlers, views, exports, histories and replicas do not depend on it.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ from cluster.errors import InvalidName, InvalidPayload, TooLarge
 T = TypeVar("T")
 
 PRESENCE_BYTES_MAX: Final = 256
-"""Of one connection's value, as JSON."""
+"""Maximum size of one connection's value, as JSON."""
 _DEPTH_MAX: Final = 8
 
 
@@ -44,9 +43,9 @@ class Presence(Generic[T]):
 
 @dataclass(slots=True, frozen=True)
 class PresenceField:
-    """A declared Presence field.
+    """The validated declaration of a Presence field.
 
-    policy: decides who may see it, `(self, who)`. None admits everyone whom the gate admits.
+    policy: decides who may see the field, `(self, who)`. None allows every principal that passes the gate.
     """
 
     name: str
@@ -54,24 +53,27 @@ class PresenceField:
     policy: Callable[..., bool] | None
 
     def schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
-        """JSON Schema of a connection's value, under the field's name."""
+        """Return the JSON Schema of a connection's value, keyed by the field's name."""
         who = {"visible": "public" if self.policy is None else "by policy"}
         return {self.name: who | self.type.json_schema(definitions)}
 
     def canonical(self, payload: bytes) -> bytes:
-        """The canonical form of a client's value. Raises InvalidPayload or TooLarge."""
+        """Return the canonical form of a client's value. Raises InvalidPayload or TooLarge."""
         given = canonical_json.parse(payload, bytes_max=PRESENCE_BYTES_MAX, depth_max=_DEPTH_MAX)
         try:
             value = canonical_json.encode(self.type.to_json(read(self.type, given)))
         except (TypeError, ValueError, InvalidName) as error:
             raise InvalidPayload(f"{self.name}: {error}") from None
         if len(value) > PRESENCE_BYTES_MAX:
-            raise TooLarge(f"{self.name} has at most {PRESENCE_BYTES_MAX} bytes", limit="presence_bytes_max")
+            raise TooLarge(f"{self.name} must be at most {PRESENCE_BYTES_MAX} bytes", limit="presence_bytes_max")
         return value
 
 
 class Unreadable:
-    """Takes the place of the field in the class. Code that reads or writes it fails. declared: what it replaces."""
+    """A descriptor that replaces a Presence field in its class and raises if author code reads or writes it.
+
+    declared: the value that it replaced in the class body.
+    """
 
     __slots__ = ("_moot_declared", "_name")
 
@@ -88,40 +90,40 @@ class Unreadable:
         self._refuse()
 
     def _refuse(self) -> NoReturn:
-        raise AttributeError(f"{self._name} is what connections show each other: a document's code cannot see it")
+        raise AttributeError(f"{self._name} is a Presence field, which document code cannot access")
 
 
 def is_presence(name: str, annotation: Any, owner: type) -> Any:
-    """The resolved annotation if it is a Presence, else None."""
+    """Return the resolved annotation if it is a Presence, otherwise None."""
     if isinstance(annotation, str):
         if "Presence" not in annotation:
             return None
         try:
             annotation = get_type_hints(owner).get(name)
         except Exception:
-            return None  # the other fields' annotations say what is wrong
+            return None  # the error is reported with the other fields' annotations
     return annotation if get_origin(annotation) is Presence or annotation is Presence else None
 
 
 def read_presence(name: str, annotation: Any, value: object, refuse: Refuse) -> PresenceField | None:
-    """Read the declaration of a Presence field. None when it was refused."""
+    """Read the declaration of a Presence field. Returns None if it does not name a Record."""
     (kind,) = get_args(annotation) or (None,)
     if not (isinstance(kind, type) and issubclass(kind, Record)):
-        refuse("presence", f"{name} says nothing of what connections show", "write Presence[Cursor] with a Record")
+        refuse("presence", f"{name} does not specify a Record type for its values", "write Presence[Cursor] with a Record")
         return None
     record = record_type_of(kind)
     if redactor_of(record) is not None:
-        refuse("presence", f"{name}: {kind.__name__} hides something of itself", "say with field.visible who sees it")
+        refuse("presence", f"{name}: {kind.__name__} has non-public fields", "restrict the whole field with field.visible")
     if holds_blobs(record):
-        refuse("presence", f"{name}: {kind.__name__} has a blob, and what connections show is kept nowhere", "show its hash")
+        refuse("presence", f"{name}: {kind.__name__} contains a blob, but presence values are not stored", "use its hash")
     given = FieldOptions() if value is inspect.Parameter.empty else value
     options = given if isinstance(given, FieldOptions) else FieldOptions(default=given)
     policy = options.visibility if callable(options.visibility) else None
     if policy is not None and (not is_policy(policy) or len(inspect.signature(policy).parameters) != 2):
-        refuse("presence", f"{name} is visible by something else than a policy", "write a @read.policy that takes (self, who)")
+        refuse("presence", f"the visibility of {name} is not a valid policy", "write a @read.policy that takes (self, who)")
     elif policy is None and options.visibility != "public":
-        refuse("presence", f"nobody would see {name}", "write field.public() or field.visible(policy)")
+        refuse("presence", f"no viewer could see {name}", "write field.public() or field.visible(policy)")
     of_state = (options.default, options.key, options.window, options.add, options.was)
     if of_state != (ABSENT, None, None, None, None) or options.index:
-        refuse("presence", f"{name} has an option of a field of the state", "leave it out")
+        refuse("presence", f"{name} has an option that applies only to state fields", "remove it")
     return PresenceField(name, record, policy)

@@ -1,12 +1,12 @@
-"""What a refusal carries to the caller: the arguments of its constructor, in the order of its parameters.
+"""Serializes a refusal for its caller as the arguments of its constructor, in parameter order.
 
     class Late(Refused):
         def __init__(self, days: int) -> None:
             super().__init__(f"{days} days late")
             self.days = days
 
-`raise Late(3)` carries 3. An exception itself keeps only what was given to `super().__init__`, so `Refused` notes what it
-was made with. Clients and tests make the same refusal from it again.
+`raise Late(3)` carries the argument 3. An exception normally keeps only the arguments of `super().__init__`, so `Refused`
+records the original ones. Clients and tests use them to reconstruct the refusal.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ from cluster.documents.views.record_redaction import public_part
 
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """One parameter of a constructor.
+    """A parameter of a refusal's constructor, whose value is sent to the caller.
 
-    type: None if it has no type, or one that state cannot hold. annotation: what the author wrote, evaluated.
+    type: None if the parameter has no annotation, or one that is not a valid state type.
+    annotation: the evaluated annotation.
     """
 
     name: str
@@ -42,9 +43,10 @@ class Carried:
 
 @dataclass(frozen=True, slots=True)
 class Constructor:
-    """The constructor of a class of refusals.
+    """The constructor signature of a refusal class.
 
-    more: the name of its `*parameter`; empty if there is none. loose: the same of `**parameter`, which is not carried.
+    more: the name of its `*args` parameter, or empty.
+    loose: the name of its `**kwargs` parameter, or empty. Those arguments are not sent.
     """
 
     signature: inspect.Signature
@@ -54,11 +56,11 @@ class Constructor:
 
 
 _CONSTRUCTOR: Final = "_moot_constructor"
-"""Where a class keeps its constructor, which is forgotten with it then."""
+"""The attribute that caches a `Constructor` on its class, so that it is freed together with the class."""
 
 
 def constructor_of(refusal: type[Exception]) -> Constructor | None:
-    """The constructor that the author of a class wrote or that @dataclass made. None for a class that takes anything."""
+    """Return the constructor that the author or @dataclass defined, or None if the class accepts any arguments."""
     function = refusal.__init__
     if not inspect.isfunction(function):
         return None
@@ -99,15 +101,17 @@ def _type_of(annotation: Any, owner: type) -> StateType | None:
 
 
 def carried_by(refusal: Refused, *, whole: bool = False) -> list[object]:
-    """What a refusal carries, as JSON. whole: with the fields of records that not everybody may see. Raises TypeError or
-    ValueError for what has no JSON form.
+    """Return a refusal's arguments in JSON form. Raises TypeError or ValueError for a value that has none.
+
+    whole: include non-public record fields.
     """
     return [_to_json(name, value, kind, whole) for name, value, kind in _given_to(refusal)]
 
 
 def quotes_hidden(refusal: Refused) -> bool:
-    """Whether the text that Moot makes for a refusal may quote hidden fields of a value that the refusal does not carry,
-    such as a field with `init=False`. Charges for the search.
+    """Whether a refusal's generated message may quote hidden fields of a value that is not among its arguments.
+
+    An example is a dataclass field with `init=False`. Charges steps for the search.
     """
     fields: tuple[dataclasses.Field[Any], ...] = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
     carried = {id(value) for _, value, _ in _given_to(refusal)}
@@ -143,7 +147,7 @@ def _to_json(name: str, value: Any, kind: StateType | None, whole: bool) -> obje
             form = kind.to_json(kind.admit(value))
             return form if whole else public_part(kind, form)
         except (TypeError, ValueError):
-            pass  # Python does not compare values with annotations either
+            pass  # Python does not enforce annotations either
     try:
         return _form_of(value, whole)
     except (TypeError, ValueError) as error:
@@ -161,7 +165,7 @@ def _form_of(value: Any, whole: bool) -> object:
 
 
 def made_again(refusal: type[Exception], arguments: list[Any]) -> Exception:
-    """The refusal that carried these arguments, with values of the declared types."""
+    """Reconstruct a refusal from its arguments, converted to the declared types."""
     constructor = constructor_of(refusal)
     if constructor is None:
         return refusal(*arguments)

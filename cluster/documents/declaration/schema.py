@@ -1,9 +1,9 @@
-"""The JSON Schema of a document class. Clients, generated stubs and forms are made from it.
+"""The JSON Schema of a document class, from which clients, stubs and forms are generated.
 
-It describes the JSON that is sent. Channels, refusals and views have keys of their own, because JSON Schema has no word for
-them. Every type is JSON Schema 2020-12; records are in `$defs`.
+It describes the JSON on the wire. Channels, refusals and views use custom keys, because JSON Schema has no equivalent. Every
+type is JSON Schema 2020-12, and records are in `$defs`.
 
-Invariant: equal code has an equal schema on every node.
+Invariant: the same code has the same schema on every node.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from cluster.documents.state.record import record_type_of
 
 
 def document_schema(declaration: Declaration) -> dict[str, Any]:
-    """The whole schema of a document class."""
+    """Return the complete schema of a document class."""
     definitions: dict[str, Any] = {}
     construct = declaration.construct or NO_CONSTRUCT
     own = [each for each in (*declaration.refusals, *declaration.events) if each.__name__ not in declaration.foreign]
@@ -62,7 +62,7 @@ def document_schema(declaration: Declaration) -> dict[str, Any]:
 
 
 def field_schema(spec: FieldSpec, definitions: dict[str, Any]) -> dict[str, Any]:
-    """The schema of a field as views show it. A table with a window is an object with `rows` and `total`."""
+    """Return the schema of a field as it appears in views. A table with a window is an object with `rows` and `total`."""
     schema = spec.type.json_schema(definitions)
     if spec.window is None:
         return schema
@@ -77,14 +77,14 @@ def field_schema(spec: FieldSpec, definitions: dict[str, Any]) -> dict[str, Any]
 
 
 def channel_schema(channel: Channel, definitions: dict[str, Any]) -> dict[str, Any]:
-    """Parameters with their defaults, the result, and what the author says about the handler."""
+    """Return a handler's parameters with their defaults, its result and its docstring."""
     schema = channel.schema(definitions)
     _add_defaults(schema["parameters"]["properties"], channel.parameters, channel.function)
     return _described(channel.function) | schema
 
 
 def _add_defaults(properties: dict[str, Any], parameters: tuple[Parameter, ...], function: Callable[..., Any]) -> None:
-    """Add the default of each parameter that may be left out."""
+    """Add the default of each optional parameter."""
     signature = inspect.signature(function).parameters
     for one in parameters:
         if not one.required:
@@ -93,7 +93,7 @@ def _add_defaults(properties: dict[str, Any], parameters: tuple[Parameter, ...],
 
 
 def view_schema(view: View, definitions: dict[str, Any]) -> dict[str, Any]:
-    """A view's type, whether it differs from viewer to viewer, and its arguments where it takes some."""
+    """Return a view's type, whether it is per viewer, and its arguments, if any."""
     schema = _described(view.function) | {"perViewer": view.per_viewer}
     if view.parameters:
         schema["arguments"] = members_schema(view.parameters, definitions)
@@ -102,14 +102,14 @@ def view_schema(view: View, definitions: dict[str, Any]) -> dict[str, Any]:
 
 
 def route_schema(route: Route, definitions: dict[str, Any]) -> dict[str, Any]:
-    """How to call an HTTP handler, and what it answers."""
+    """Return the request and response schema of an HTTP handler."""
     return {"handler": route.function.__name__} | _described(route.function) | route.schema(definitions)
 
 
 def refusal_schema(refusal: type[Refused], definitions: dict[str, Any]) -> dict[str, Any]:
-    """The meaning of a refusal, and its `arguments` in the order of the constructor's parameters.
+    """Return a refusal's description and its `arguments`, in the order of the constructor's parameters.
 
-    A class without a constructor takes any plain values. Parameters whose type state could not hold have an empty schema.
+    A class without a constructor accepts any plain values. A parameter whose type is not a state type has an empty schema.
     """
     arguments: dict[str, Any] = {"type": "array"}
     constructor = constructor_of(refusal)
@@ -124,11 +124,11 @@ def refusal_schema(refusal: type[Refused], definitions: dict[str, Any]) -> dict[
 
 
 def _described(function: object) -> dict[str, Any]:
-    """The docstring of a handler, if it has one."""
+    """Return a handler's docstring as a `description`, if it has one."""
     text = _docstring(function) if inspect.isfunction(function) else ""
     return {"description": text} if text else {}
 
 
 def _docstring(value: object) -> str:
-    """The author's own docstring. `inspect.getdoc` would take that of Moot's base class instead."""
+    """Return the author's own docstring. `inspect.getdoc` would fall back to that of Moot's base class."""
     return encodable(inspect.cleandoc(value.__doc__ or ""))

@@ -1,4 +1,4 @@
-"""Finds tables in the types of what is sent, so that authors are warned of them."""
+"""Detects tables in the types of messages and results, so that authors can be warned about them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cluster.documents.state.table import unsendable
 
 
 def table_warning(kind: StateType, *, by_default: bool = True) -> str:
-    """Like `unsendable`, but also if only some values have a table: a `list[Box]` fails as soon as it is not empty."""
+    """Like `unsendable`, but also reports types of which only some values contain a table, such as a non-empty `list[Box]`."""
     kinds = [kind]
     for each in kinds:
         if why := unsendable(each, by_default=by_default):

@@ -1,4 +1,4 @@
-"""A gate that is asked about no document: of an aggregate, or of the list of all documents."""
+"""Gates that are evaluated without a document: the gate of an aggregate, and the policy for listing documents."""
 
 from __future__ import annotations
 
@@ -17,7 +17,12 @@ GATE_DEPTH_MAX: Final = 64
 
 
 class StatelessGate:
-    """function: takes (self, who). owner: what it gets as `self`. semantics: the rules of its code (see meter.py)."""
+    """An access policy that depends only on the principal, not on any document's state.
+
+    function: the policy, which takes (self, who).
+    owner: the object passed as `self`.
+    semantics: the runtime version of its code (see meter.py).
+    """
 
     __slots__ = ("_function", "_owner", "_semantics", "_steps")
 
@@ -29,11 +34,14 @@ class StatelessGate:
 
     @property
     def is_open(self) -> bool:
-        """Whether it is `anyone`."""
+        """Whether the policy is `anyone`."""
         return self._function is anyone
 
     def admits(self, who: Principal) -> bool:
-        """Whether it admits a principal. A gate that fails refuses. Raises ApplyHalted if that is not the author's fault."""
+        """Whether a principal passes the gate.
+
+        A gate that fails denies access. Raises ApplyHalted for a fault in the runtime.
+        """
         if self.is_open:
             return True
         owner = type(self._owner)
@@ -43,7 +51,7 @@ class StatelessGate:
             return False
 
     def _run(self, who: Principal) -> bool:
-        """Raises Runaway or another ApplyHalted."""
+        """Evaluate the policy under a budget. Raises Runaway or another ApplyHalted."""
         try:  # the guard may raise anywhere between `begin` and `end`
             METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
             try:
@@ -61,6 +69,6 @@ class StatelessGate:
         return admitted
 
     def steps_read(self) -> int:
-        """The steps that it has used since the last call."""
+        """Return the steps used since the last call."""
         steps, self._steps = self._steps, 0
         return steps

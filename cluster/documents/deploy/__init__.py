@@ -1,48 +1,48 @@
-"""From files to a loaded program, and every reason why a bundle is refused.
+"""The deployment pipeline: packs files into a bundle, checks it, and loads it as a program.
 
-The way of a document class, in this order:
+A document class passes through these stages, in order:
 
-    bundle.py             packs files into canonical bytes, named by their hash
-    loader.py             bytes in, program out: runs the steps below
-    analysis.py           the steps that only read the source, which a node does in a thread
-    lint.py               checks the source before any of it runs; then sandbox/ rewrites it
+    bundle.py             packs files into canonical bytes, identified by their hash
+    loader.py             compiles those bytes into a program by running the stages below
+    analysis.py           the static stages, which a node runs in a thread
+    lint.py               checks the source before any of it runs; sandbox/ then instruments it
     importer.py           executes the modules
-    class_check.py        checks what they hold
-    privacy_check.py      accounts for every visibility marker, and settles who sees the fields of records
-    entry.py              finds the document class; then declaration/ reads it
+    class_check.py        checks the values and classes in the executed modules
+    privacy_check.py      verifies that every visibility marker has an effect, and resolves record field visibility
+    entry.py              finds the document class, which declaration/ then reads
 
-What these use:
+Helpers of these stages:
 
-    project_files.py      tells the files of an author from those of editors and tools
+    project_files.py      distinguishes an author's files from those of editors and tools
     vendoring.py          copies pure-Python dependencies into a bundle
-    allowed_modules.py    the modules of Python's library that a bundle may import, and their names
-    findings.py           a reason not to deploy, with its file and line
-    lint_rules.py         the names that the source may not use, with reasons
-    newer_syntax.py       finds source that only some of the supported Pythons accept
-    names.py              finds names that nothing binds
-    patterns.py           refuses `case` patterns that would take a method of a built-in type
-    registries.py         finds the code that runs only while a bundle loads, and may fill a registry
-    outline.py            what a module with findings declares, so that it can be checked too
-    mutable_globals.py    finds what loaded modules hold that could change between commands
-    immutable_records.py  finds records that no code changes, which the state may have in several places
-    unstored.py           tells changes of records that are not stored yet from those of the state
-    shared_arguments.py   refuses flows that expect to see what another flow does to its copy of an argument
-    stored_twice.py       refuses handlers that would leave an object in two places of the state
-    subclasses.py         refuses code that puts a record into a field of its base class
-    used_names.py         tells the refusals and events of a document class from those of others
+    allowed_modules.py    the allowlist of standard library modules and names
+    findings.py           Finding: a deployment error with its file and line
+    lint_rules.py         the forbidden names, with reasons
+    newer_syntax.py       detects syntax that only some supported Python versions accept
+    names.py              detects undefined names
+    patterns.py           rejects `case` patterns that would capture a method of a built-in type
+    registries.py         identifies code that runs only at load time and may therefore fill a registry
+    outline.py            reduces a module with findings to its declarations, so that they can be checked too
+    mutable_globals.py    detects module-level state that could change between commands
+    immutable_records.py  identifies records that are never mutated and may therefore be aliased in the state
+    unstored.py           identifies mutations of records that are not yet part of the state
+    shared_arguments.py   rejects flows that expect to see another flow's changes to its copy of an argument
+    stored_twice.py       rejects handlers that would store one object in two places of the state
+    subclasses.py         rejects code that stores a record in a field of its base class
+    used_names.py         attributes refusals and events to the document classes that use them
 
-When a program is deployed to a space:
+Checks that run when a program is deployed to a space:
 
-    same_code.py          tells code that is deployed again from new code
-    version_check.py      whether a new version can follow the deployed ones
-    link_check.py         whether links fit what other spaces export
-    send_check.py         whether what documents send to other spaces fits the code there
-    viewer_check.py       finds views that may take what anybody says for the one who looks
+    same_code.py          detects a redeployment of unchanged code
+    version_check.py      checks that a new version is compatible with the deployed ones
+    link_check.py         checks links against the exports of other spaces
+    send_check.py         checks messages to other spaces against their handlers
+    viewer_check.py       warns of view parameters that look like the viewer but are chosen by the caller
 
-Words for authors:
+Documentation and messages for authors:
 
-    lint_explanations.py  why code is refused, with examples; makes docs/authoring/refusals.md
-    in_typescript.py      the same for the rules that documents in TypeScript can break
-    spelling.py           findings as an author in TypeScript spells them
-    reference.py          makes docs/authoring/reference.md
+    lint_explanations.py  explains each rule with examples; generates docs/authoring/refusals.md
+    in_typescript.py      the explanations of the rules that apply to TypeScript documents
+    spelling.py           translates findings into TypeScript terms
+    reference.py          generates docs/authoring/reference.md
 """

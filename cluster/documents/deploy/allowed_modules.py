@@ -1,10 +1,10 @@
-"""The modules that a bundle may import beside its own: only names that are the same everywhere and have no effects.
+"""The allowlist of modules that a bundle may import. It contains only deterministic names without side effects.
 
-An author's `import` gives a module object that holds the allowed names and nothing else. Classes in it are the real ones,
-so annotations and isinstance agree with the rest of the process. Functions whose cost follows their input are replaced by
-functions that charge.
+An author's `import` returns a module object that holds only the allowed names. Its classes are the real ones, so annotations
+and `isinstance` agree with the rest of the process. Functions whose cost depends on their input are replaced by metered
+versions.
 
-Invariant: nothing that such a module holds reads the clock, the environment, a file or random numbers, or keeps state.
+Invariant: nothing in these modules reads the clock, the environment, a file or a random source, or keeps state.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ AUTHOR_NAMES: Final[dict[str, object]] = {
 
 
 CONTAINERS: Final = "DefaultDict Deque Dict FrozenSet List OrderedDict Set Tuple"
-"""Older names of built-in types, for annotations."""
+"""Legacy `typing` aliases of built-in types, for annotations."""
 PROTOCOLS: Final = (
     "Callable Collection Container Generator Hashable ItemsView Iterable Iterator KeysView Mapping MutableMapping "
     "MutableSequence MutableSet Reversible Sequence Sized Type ValuesView"
@@ -155,7 +155,7 @@ NAMES: Final[dict[str, Mapping[str, object]]] = {
 for _held in NAMES.values():
     for _name, _value in _held.items():
         if isinstance(_value, FunctionType) and (_value.__name__[0] == "_" or "<locals>" in _value.__qualname__):
-            _value.__name__ = _value.__qualname__ = _name  # as messages of the interpreter call it
+            _value.__name__ = _value.__qualname__ = _name  # the name that the interpreter's error messages use
 
 
 _SINCE_2: Final[dict[str, frozenset[str]]] = {
@@ -190,7 +190,7 @@ SINCE: Final = {
     3: {"moot": frozenset(AUTHOR_NAMES), "cluster": frozenset({"Cancelled"})},
     4: dict.fromkeys(("moot", "cluster"), frozenset({"Context"})),
 }
-"""By format: the names that code of older formats does not have."""
+"""The names that each bundle format added."""
 
 
 def _build(semantics: int) -> dict[str, ModuleType]:
@@ -218,16 +218,16 @@ _MODULES: Final = {semantics: _build(semantics) for semantics in range(1, SEMANT
 
 
 def module(name: str, semantics: int) -> ModuleType | None:
-    """The module that `import name` gives an author, or None when it is not allowed. semantics: the rules of the code."""
+    """Return the module for `import name` under runtime version `semantics`, or None if it is not allowed."""
     return _MODULES[semantics].get(name)
 
 
 def names(module: str, semantics: int) -> frozenset[str] | None:
-    """The names that may be imported from a module, or None when the module itself is not allowed."""
+    """Return the names that may be imported from a module, or None if the module is not allowed."""
     found = _MODULES[semantics].get(module)
     return None if found is None else frozenset(name for name in vars(found) if not name.startswith("__"))
 
 
 def module_with(name: str, semantics: int) -> str:
-    """The first module that has this name, or nothing."""
+    """Return the first allowed module that has this name, or an empty string."""
     return next((module for module, held in _MODULES[semantics].items() if name in vars(held) and module != "__future__"), "")

@@ -1,7 +1,7 @@
-"""Analyses a bundle: everything that follows from its source, before any of it is executed.
+"""Static analysis of a bundle: everything that can be derived from its source without executing it.
 
-This is most of the work of compiling code, and it touches nothing but what it is given. So a node does it in a thread, and
-serves its documents meanwhile. What must be executed, loader.py does after that.
+This is most of the work of compilation. It touches no shared state, so a node runs it in a thread while it continues to serve
+documents. loader.py then performs the steps that execute code.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from cluster.documents.source import classes_in, parsed
 
 
 class WrittenClass(NamedTuple):
-    """What the source says of a class: for class_reader.py, for stored_twice.py and for subclasses.py."""
+    """The facts extracted from the source of one class, for class_reader.py, stored_twice.py and subclasses.py."""
 
     source: ClassSource = ClassSource()
     stored_again: tuple[StoredAgain, ...] = ()
@@ -46,17 +46,19 @@ class WrittenClass(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Analysis:
-    """A bundle that can be executed.
+    """The result of statically analysing a bundle: its compiled code and its findings.
 
-    entry, wanted: the module that it starts from, and the class that it names.
+    entry, wanted: the entry module, and the name of the requested document class, if any.
     origins: see `analyse`.
-    findings: why it may not be deployed. If there are any, only its outline is executed (see outline.py).
-    trees: its modules by name, as checks see them. Flows are plain functions there, and rewritten ones in what is executed.
-    code: what is executed, by module, or the error with which that begins.
-    named: what the definitions of the modules use, by their names.
-    after_sends: handlers that no worker is asked for. waits: whether it has flows.
-    uses, classes: what the code does with attributes, and what it says of each class at the top of a module, by the names of
-    both; only for code with newer rules.
+    findings: the deployment errors. If there are any, only the bundle's outline is executed (see outline.py).
+    trees: the syntax trees for the checks, by module name. Flows are plain functions here; the executed code has them
+    rewritten.
+    code: the code object of each module, or the error to raise when it is executed.
+    named: for each top-level name, the names that its definition uses.
+    after_sends: the answer handlers that only receive results of `ctx.send`, never answers from workers.
+    waits: whether the bundle has flows.
+    uses: how the code uses attributes. None in format 1.
+    classes: the facts about each top-level class, by module and class name. Empty in format 1.
     """
 
     bundle: bundles.Bundle
@@ -75,34 +77,34 @@ class Analysis:
     classes: Mapping[tuple[str, str], WrittenClass]
 
     def written(self, cls: type) -> WrittenClass:
-        """What the source says of a class of the bundle. Nothing for classes of ours."""
+        """Return the source facts for a class of the bundle. They are empty for Moot's own classes."""
         namespace, _, module = cls.__module__.partition(".")
         return self.classes.get((module if namespace.startswith(PREFIX) else "", cls.__name__), WrittenClass())
 
 
 def namespace_of(code_hash: bytes) -> str:
-    """The prefix of a bundle's modules in sys.modules."""
+    """Return the prefix of a bundle's modules in `sys.modules`."""
     return f"{PREFIX}{code_hash.hex()[:24]}"
 
 
 def filename_of(path: str, code_hash: bytes, origins: Mapping[str, str]) -> str:
-    """The name of a file in tracebacks: the author's own file if it is on this machine, else its path below the name of the
-    code.
+    """Return a file's name for tracebacks: the author's own file if it is on this machine, else its path in the bundle's
+    namespace.
     """
     return origins.get(path) or f"{namespace_of(code_hash)}/{path}"
 
 
 def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> Analysis:
-    """Analyse the bytes of a bundle. Raises TooLarge, or InvalidBundle if not even an outline of it can be executed.
+    """Analyse an encoded bundle. Raises TooLarge, or InvalidBundle if not even its outline can be executed.
 
-    origins: the author's own files by path in the bundle (see bundle.origins).
+    origins: the author's local files, by path in the bundle (see `bundle.origins`).
     """
     bundle, code_hash = bundles.decode(data), bundles.code_hash(data)
     trees: dict[str, ast.Module] = {}
     flows: dict[str, ast.Module] = {}
     findings: list[Finding] = []
     files = list(bundle.modules())
-    if bundle.format >= 3:  # a package hides the module of its name, as in Python
+    if bundle.format >= 3:  # a package shadows a module of the same name, as in Python
         files = list({name: (name, path, source) for name, path, source in files}.values())
     paths = {name: path for name, path, _ in files}
     for name, path, source in files:
@@ -166,7 +168,7 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
 
 
 def _written(sources: Mapping[str, ast.Module]) -> dict[tuple[str, str], WrittenClass]:
-    """See Analysis.classes. Of several classes with one name in a module, the first counts."""
+    """Build `Analysis.classes`. If a module has several classes with the same name, the first is used."""
     bodies = {(module, body.name): body for module, tree in sources.items() for body in reversed(classes_in([tree]))}
     functions = {place: [part for part in body.body if isinstance(part, ast.FunctionDef)] for place, body in bodies.items()}
     times = Counter(function.name for function in chain(*functions.values()))
@@ -182,7 +184,7 @@ def _written(sources: Mapping[str, ast.Module]) -> dict[tuple[str, str], Written
 
 
 def _lowered(flows: Mapping[str, ast.Module], trees: Mapping[str, ast.Module], paths: Mapping[str, str]) -> Iterator[Finding]:
-    """Rewrite the flows of some modules. Gives the findings about them. trees: of all modules, for the checks."""
+    """Rewrite the flows in `flows` and yield the findings about them. `trees` has all modules, for the checks."""
     names = flows_in(flows.values())
     documents, records = frozenset[str]().union(*document_family(trees.values())), records_in(trees.values())
     for name, tree in flows.items():
@@ -190,7 +192,7 @@ def _lowered(flows: Mapping[str, ast.Module], trees: Mapping[str, ast.Module], p
 
 
 def _code(tree: ast.Module, filename: str, instrumented: Callable[[ast.Module], ast.Module]) -> CodeType | Exception:
-    """Instrument and compile a module. An error is one of the module: whoever executes it gets it."""
+    """Instrument and compile a module. An error is returned, to be raised when the module is executed."""
     try:
         return compile(instrumented(tree), filename, "exec", dont_inherit=True, optimize=0)
     except Exception as error:

@@ -1,7 +1,8 @@
-"""Bundles: what is deployed. A file or a package directory, as canonical bytes that are named by their hash.
+"""Bundles, the deployment artifacts: a file or package directory, encoded as canonical bytes and identified by their hash.
 
-Invariant: equal content has equal bytes, and so one `code_hash`, on every machine. Paths are sorted, relative and use `/`.
-Modification times and the location of the directory are no part of it. This file does not look into the code: lint.py does.
+Invariant: the same content yields the same bytes, and so the same `code_hash`, on every machine. Paths are sorted, relative and
+separated by `/`. Modification times and the directory's location are not included. This module does not check the code; lint.py
+does.
 """
 
 from __future__ import annotations
@@ -32,24 +33,26 @@ from cluster.errors import InvalidBundle, TooLarge
 from cluster.text_files import MARKS, text_of, utf8_of
 
 FORMAT: Final = SEMANTICS
-"""The format of new bundles. All formats hold the same; the number says under which rules the code runs."""
+"""The format of new bundles. All formats have the same layout; the number selects the runtime version of the code."""
 FORMAT_MIN: Final = 1
 FILES_MAX: Final = 1_000
 PATH_BYTES_MAX: Final = 512
 FILE_BYTES_MAX: Final = 1024 * 1024
-"""Of a file beside code in Python. With a manifest, only the bundle is limited: a module may have an interpreter in it."""
+"""Maximum size of a file in a Python bundle. A WebAssembly module may embed an interpreter, so only its bundle is limited."""
 BUNDLE_BYTES_MAX: Final = 8 * 1024 * 1024
 CODE_HASH_BYTES: Final = 32
 MANIFEST: Final = "document.json"
-"""The file that makes a folder a document whose handlers are in WebAssembly."""
+"""The file that marks a directory as a WebAssembly document."""
 PACKAGE_JSON: Final = "package.json"
 
 _PYTHON_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_]*/)*[A-Za-z_][A-Za-z0-9_]*\.py\Z")
 _NEVER_BESIDE: Final = sys.stdlib_module_names | {"", "cluster"}
-"""Modules that mean Python's own, or ours, whatever lies beside the author's file."""
+"""Module names that always refer to the standard library or to Moot, even if a sibling file has the same name."""
 
 
 class _Wire(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
+    """The MessagePack encoding of a bundle."""
+
     format: int
     entry: str
     files: list[tuple[str, bytes]]
@@ -60,12 +63,12 @@ _DECODER: Final = msgspec.msgpack.Decoder(_Wire)
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """Files by relative path, and which class is the document.
+    """A deployment artifact: the files of a document type, and the name of its document class.
 
-    entry: `module` or `module:Class`. Without a class it means the only document class of the module. The module may be a
-    manifest, `document.json` (see documents/wasm).
-    files: sorted by path.
-    format: the rules of its code (see meter.py).
+    entry: `module` or `module:Class`. Without a class, it means the module's only document class. The module may be a manifest,
+    `document.json` (see documents/wasm).
+    files: (relative path, content), sorted by path.
+    format: the runtime version of the code (see meter.py).
     """
 
     entry: str
@@ -73,7 +76,7 @@ class Bundle:
     format: int = FORMAT
 
     def encode(self) -> bytes:
-        """The canonical bytes. Raises TooLarge or InvalidBundle; nothing is affected."""
+        """Return the canonical bytes. Raises TooLarge or InvalidBundle."""
         _check_files(self.files, BUNDLE_BYTES_MAX if self.manifest else FILE_BYTES_MAX)
         data = msgspec.msgpack.encode(_Wire(self.format, self.entry, list(self.files)))
         if len(data) > BUNDLE_BYTES_MAX:
@@ -82,20 +85,20 @@ class Bundle:
 
     @property
     def manifest(self) -> str:
-        """The path of the manifest that the entry names; empty for code in Python."""
+        """The path of the manifest that the entry names, or empty for a Python bundle."""
         name = self.entry.partition(":")[0]
         named = {path for path, _ in self.files} & {f"{name}.json", f"{name}.py", f"{name}/__init__.py"}
         return f"{name}.json" if named == {f"{name}.json"} else ""
 
     def modules(self) -> Iterator[tuple[str, str, bytes]]:
-        """(module name, path, source) of every Python file."""
+        """Yield (module name, path, source) for every Python file."""
         for path, content in self.files:
             if path.endswith(".py") and not is_static(path):
                 yield module_name(path), path, content
 
 
 def decode(data: bytes) -> Bundle:
-    """The bundle of these bytes. Raises TooLarge or InvalidBundle, also for bytes that are not canonical."""
+    """Decode a bundle. Raises TooLarge or InvalidBundle. Non-canonical bytes are invalid."""
     if len(data) > BUNDLE_BYTES_MAX:
         raise TooLarge(f"the bundle has {len(data)} bytes, at most {BUNDLE_BYTES_MAX} are allowed")
     try:
@@ -103,7 +106,7 @@ def decode(data: bytes) -> Bundle:
     except UNDECODABLE as error:
         raise InvalidBundle(f"not a bundle: {error}") from None
     if not FORMAT_MIN <= wire.format <= FORMAT:
-        raise InvalidBundle(f"bundle format {wire.format} is not known here: a newer release made it")
+        raise InvalidBundle(f"bundle format {wire.format} is not supported: it was created by a newer release")
     bundle = Bundle(wire.entry, tuple(wire.files), wire.format)
     if bundle.encode() != data:
         raise InvalidBundle("the bundle's bytes are not canonical")
@@ -111,7 +114,7 @@ def decode(data: bytes) -> Bundle:
 
 
 def format_of(data: bytes) -> int:
-    """The format of a bundle that was accepted. It is the first of three elements."""
+    """Return the format of a previously validated bundle without decoding it. It is the first of three array elements."""
     return data[1] if data[:1] == b"\x93" else FORMAT_MIN
 
 
@@ -121,28 +124,29 @@ def code_hash(data: bytes) -> bytes:
 
 
 def from_source(source: str, *, name: str = "document", entry: str = "") -> Bundle:
-    """A bundle of one module."""
+    """Create a bundle with a single module."""
     return Bundle(entry or name, ((f"{name}.py", source.encode()),))
 
 
 def from_path(path: Path, *, entry: str = "") -> Bundle:
-    """The bundle of a Python file, of a package directory, or of a project directory. `game.py:Lobby` names one of several
-    document classes.
+    """Create a bundle from a Python file, a package directory or a project directory.
 
-    A Python file brings the modules beside it that it imports, and a manifest the module of WebAssembly that it names. A
-    package directory gives everything in it except hidden files, caches, tests and modules with workers, and the dependencies
-    that its pyproject.toml names (see vendoring.py); its __init__.py stands for the package. A project directory gives the file
-    or package that its pyproject.toml names under [tool.moot] document, perhaps with a class too.
+    `game.py:Lobby` selects one of several document classes.
 
-    Raises InvalidBundle or TooLarge, and OSError when the files cannot be read.
+    A Python file is bundled with the sibling modules that it imports, and a manifest with the WebAssembly module that it names.
+    A package directory is bundled with the dependencies that its pyproject.toml lists (see vendoring.py), and without hidden
+    files, caches, tests and worker modules. Its __init__.py stands for the package. For a project directory, `[tool.moot]
+    document` in its pyproject.toml names the file or package, and optionally a class.
+
+    Raises InvalidBundle or TooLarge, or OSError if the files cannot be read.
     """
     path, cls = document_and_class(path)
     if path.is_file():
         kind = path.suffix.lower()
         if kind == ".ts":
-            raise InvalidBundle(f"a document in TypeScript is named by the folder with its package.json: write {path.parent}")
+            raise InvalidBundle(f"to deploy a TypeScript document, pass the directory with its package.json: {path.parent}")
         if kind not in (".py", ".json"):
-            raise InvalidBundle(f"{path} is no Python file by its name: call it {path.stem.partition('.')[0]}.py")
+            raise InvalidBundle(f"{path} does not have a .py extension: rename it to {path.stem.partition('.')[0]}.py")
         found = _with_module(path) if kind == ".json" else _with_helpers(path)
         return Bundle(entry or f"{path.stem}{cls}", tuple(sorted(found.items())))
     found = _files(path, PurePosixPath(path.name))
@@ -151,15 +155,16 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
 
 
 def split_class(path: Path) -> tuple[Path, str]:
-    """`game.py:Lobby` in two parts: `game.py` and `:Lobby`. The second is empty if the path names no class."""
+    """Split `game.py:Lobby` into `game.py` and `:Lobby`. The second part is empty if the path names no class."""
     before, colon, name = str(path).rpartition(":")
     return (Path(before), colon + name) if colon and name.isidentifier() and not path.exists() else (path, "")
 
 
 @contextmanager
 def classes_as_typed(path: Path) -> Iterator[None]:
-    """Findings name classes by their place in the bundle, which knows no folder around it. Let them name the path instead that
-    was typed: `tests/game.py:Lobby` can be typed again.
+    """Rewrite class references in findings to use the path that the user typed, such as `tests/game.py:Lobby`.
+
+    Findings otherwise use paths relative to the bundle, which the user could not pass back to the command.
     """
     try:
         yield
@@ -172,8 +177,9 @@ def classes_as_typed(path: Path) -> Iterator[None]:
 
 
 def _with_module(manifest: Path) -> dict[str, bytes]:
-    """A manifest, the module that it names, the source maps of both, and the files in `static/` if it names a page. What else
-    it says is checked when it is loaded.
+    """Collect a manifest, its WebAssembly module, the source maps of both, and `static/` if it names a page.
+
+    The rest of the manifest is validated at load time.
     """
     content = _read(manifest)
     found = {f"{manifest.stem}.json": content}
@@ -194,9 +200,10 @@ def _with_module(manifest: Path) -> dict[str, bytes]:
 
 
 def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
-    """Everything in a folder that belongs to a document. place: of the folder in the bundle.
+    """Collect the files in a directory that belong to a document. `place` is the directory's path in the bundle.
 
-    Links are left out, because they may lead to anything on the machine. But Kubernetes and Bazel make packages of links alone.
+    Symbolic links are skipped, because they may point anywhere on the machine. The exception is a package that consists of
+    links, as Kubernetes and Bazel create.
     """
     found = {}
     of_links = (folder / "__init__.py").is_symlink()
@@ -211,7 +218,7 @@ def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
 
 
 def _with_helpers(file: Path) -> dict[str, bytes]:
-    """A Python file, and the modules beside it that it imports, directly or through others."""
+    """Collect a Python file and the sibling modules that it imports, directly or transitively."""
     found: dict[str, bytes] = {}
     waiting = [file]
     while waiting:
@@ -233,25 +240,25 @@ def _with_helpers(file: Path) -> dict[str, bytes]:
 
 
 def document_path(path: Path) -> Path:
-    """The file or package to bundle: `path` itself, or what its pyproject.toml names. Raises InvalidBundle."""
+    """Return the file or package to bundle: `path` itself, or the one that its pyproject.toml names. Raises InvalidBundle."""
     return document_and_class(path)[0]
 
 
 def document_and_class(path: Path) -> tuple[Path, str]:
-    """The file or package to bundle, and `:Lobby` if the path or its pyproject.toml names a class. Raises InvalidBundle."""
+    """Return the file or package to bundle, and `:Lobby` if the path or pyproject.toml names a class. Raises InvalidBundle."""
     path, cls = split_class(path)
     if path.name == "__init__.py":
         path = path.parent
     if path.is_file():
         return path, cls
     if (path / "__init__.py").is_file():
-        return path if path.name not in ("", "..") else path.resolve(), cls  # the folder's name is that of the package
+        return path if path.name not in ("", "..") else path.resolve(), cls  # the directory name is the package name
     found, named = document_and_class(_named_document(path))
     return found, cls or named
 
 
 def source_in_typescript(folder: Path) -> Path | None:
-    """The document that the package.json of a project names. None if it names none."""
+    """Return the document that a project's package.json names, or None."""
     try:
         return folder / str(json.loads(text_of((folder / PACKAGE_JSON).read_bytes()))["moot"]["document"])
     except (OSError, ValueError, RecursionError, LookupError, TypeError):
@@ -259,12 +266,13 @@ def source_in_typescript(folder: Path) -> Path | None:
 
 
 def _named_document(folder: Path) -> Path:
-    """The document that the pyproject.toml of a project names, perhaps with a class, or else its manifest, which a build of
-    TypeScript writes. Raises InvalidBundle.
+    """Return a project's document: the one that pyproject.toml names, optionally with a class, or else its manifest.
+
+    For a TypeScript project, the build writes the manifest. Raises InvalidBundle.
     """
     if source_in_typescript(folder) is not None:
         if not (folder / BUILD / MANIFEST).is_file():
-            raise InvalidBundle(f"{folder} is not built: moot wasm build {folder}")
+            raise InvalidBundle(f"{folder} has not been built: run moot wasm build {folder}")
         return folder / BUILD / MANIFEST
     named: object = None
     file = folder / "pyproject.toml"
@@ -276,7 +284,7 @@ def _named_document(folder: Path) -> Path:
     if named is None and (folder / MANIFEST).is_file():
         return folder / MANIFEST
     if not folder.exists():
-        raise InvalidBundle(f"there is no {folder}")
+        raise InvalidBundle(f"{folder} does not exist")
     if named is None:
         _check_json(folder / PACKAGE_JSON)
         raise InvalidBundle(
@@ -287,12 +295,12 @@ def _named_document(folder: Path) -> Path:
     plain = isinstance(named, str) and all(part not in ("", ".", "..") for part in named.split("/"))
     place, _ = split_class(found)
     if not plain or not (place.is_file() or any((place / name).is_file() for name in (MANIFEST, "__init__.py"))):
-        raise InvalidBundle(f"{file}: [tool.moot] document is a Python file or a package in {folder}, not {named!r}")
+        raise InvalidBundle(f"{file}: [tool.moot] document must be a Python file or a package in {folder}, not {named!r}")
     return found
 
 
 def _check_json(file: Path) -> None:
-    """Raises InvalidBundle if a file is there and is no JSON."""
+    """Raise InvalidBundle if the file exists and is not valid JSON."""
     try:
         with suppress(FileNotFoundError):
             json.loads(text_of(file.read_bytes()))
@@ -301,7 +309,7 @@ def _check_json(file: Path) -> None:
 
 
 def origins(data: bytes, root: Path) -> dict[str, str]:
-    """The author's own code below `root`, by path in the bundle. Only files whose content is that of the bundle."""
+    """Map bundle paths to the author's source files under `root`. Only files with identical content are included."""
     found = {}
     bundle = decode(data)
     sources = {bundle.manifest, *(path for _, path, _ in bundle.modules())}
@@ -313,7 +321,7 @@ def origins(data: bytes, root: Path) -> dict[str, str]:
 
 
 def has_workers(source: bytes) -> bool:
-    """Whether a module has functions that answer documents. Those run outside of documents."""
+    """Whether a module defines workers, which run outside the cluster and are not bundled."""
     return b"workers" in source and not {"moot.workers", "cluster.workers"}.isdisjoint(
         vendoring.imported(source, "", package=False)
     )
@@ -324,13 +332,13 @@ def _read(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:
         raise TooLarge(f"{file} has more than {bytes_max} bytes")
     content = file.read_bytes()
     if file.suffix.lower() == ".py" and content.startswith(MARKS):
-        with suppress(UnicodeDecodeError):  # then it is refused with its place when the bundle is checked
+        with suppress(UnicodeDecodeError):  # the bundle check reports the error with its location
             return utf8_of(content)
     return content
 
 
 def _named(path: PurePosixPath) -> str:
-    """The path in the bundle. Some systems write `GAME.PY` for what Python imports as `GAME`."""
+    """Normalize a path for the bundle. Some systems write `GAME.PY` for the module that Python imports as `GAME`."""
     return str(path.with_suffix(".py") if path.suffix.lower() == ".py" else path)
 
 
@@ -345,7 +353,7 @@ def _check_files(files: Iterable[tuple[str, bytes]], bytes_max: int) -> None:
         if path.endswith(".py") and not _PYTHON_PATH.match(path):
             raise InvalidBundle(f"path {path!r} cannot be imported: its parts must be identifiers")
         if len(path.encode()) > PATH_BYTES_MAX or len(content) > bytes_max:
-            raise TooLarge(f"file {path!r} exceeds {bytes_max} bytes, or its path {PATH_BYTES_MAX}")
+            raise TooLarge(f"file {path!r} exceeds {bytes_max} bytes, or its path exceeds {PATH_BYTES_MAX} bytes")
         before = path
     if not 1 <= count <= FILES_MAX:
-        raise TooLarge(f"a bundle has 1 to {FILES_MAX} files, this one has {count}")
+        raise TooLarge(f"a bundle must have 1 to {FILES_MAX} files, but this one has {count}")

@@ -1,4 +1,4 @@
-"""Checks the values and classes that the modules of a bundle hold when they are executed. lint.py has checked the source."""
+"""Checks the values and classes in a bundle's modules after they are executed. lint.py has already checked the source."""
 
 from __future__ import annotations
 
@@ -26,14 +26,12 @@ from cluster.documents.views.record_redaction import redactor_of
 
 
 def unsuitable_in(modules: BundleModules, analysis: Analysis) -> list[Finding]:
-    """Findings about what the modules hold: values that could change, and records that state cannot hold or views cannot
-    hide.
-    """
+    """Find mutable module-level values, and records that the state cannot store or views cannot redact."""
     findings = []
     for name, path in modules.paths.items():
         module = modules.modules[name]
         for held in changeable(module):
-            reason = f"{held} is shared by all documents and could change"
+            reason = f"{held} is mutable and shared by all documents"
             instead = "use plain lists and dictionaries, a frozen dataclass, or a field"
             findings.append(Finding(path, modules.line_of(name, held), "module-mutable", reason, instead))
         for cls in defined_in(module, object).values():
@@ -45,9 +43,9 @@ def unsuitable_in(modules: BundleModules, analysis: Analysis) -> list[Finding]:
 
 
 def unstorable_in(modules: BundleModules, analysis: Analysis, declaration: Declaration) -> list[Finding]:
-    """Findings about what the document class stores: an object in two places, or a record in a field of its base class.
+    """Find code that stores one object in two places, or a record in a field of its base class.
 
-    Records that never change may be in several places. They are marked as that here.
+    Also marks the records that are never mutated, which may be stored in several places.
     """
     if analysis.uses is None:
         return []
@@ -62,19 +60,19 @@ def unstorable_in(modules: BundleModules, analysis: Analysis, declaration: Decla
 
 
 def _changed_constants(modules: BundleModules, analysis: Analysis) -> Iterator[Finding]:
-    """Findings about classes whose methods set attributes, though all documents share an object of theirs."""
+    """Find classes whose methods set attributes although all documents share one of their instances."""
     changed = analysis.uses.changed if analysis.uses is not None else {}
     for kind in modules.classes(object):
         method = next((base.__name__ for base in kind.__mro__ if base.__name__ in changed), "") if is_sealed(kind) else ""
         if method:
             names = ", ".join(sorted(changed[method]))
-            reason = f"all documents share an object of {kind.__name__}, and its methods set {names}"
-            instead = "make the object in a handler, or keep what changes in a field"
+            reason = f"all documents share an instance of {kind.__name__}, but its methods set {names}"
+            instead = "create the instance in a handler, or keep the mutable data in a field"
             yield Finding(*modules.place_of(kind, ""), "module-mutable", reason, instead)
 
 
 def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[Finding]:
-    """Findings about fields of a refusal that its constructor does not take, and about parameters that callers cannot get."""
+    """Find refusal fields that the constructor does not take, and parameters that cannot be sent to the caller."""
     if METER.semantics < 2:
         return []
     constructor = constructor_of(refusal)
@@ -87,7 +85,7 @@ def _unsuitable_refusal(modules: BundleModules, refusal: type[Refused]) -> list[
         return [Finding(*modules.place_of(refusal, name), "annotation", f"{reason} {name}", instead) for name in names]
     lost = [one.name for one in constructor.parameters if one.type is None and _is_authored_class(one.annotation)]
     lost += [f"**{constructor.loose}"] if constructor.loose else []
-    reason, instead = f"{refusal.__name__} cannot bring its caller", "take what callers need of it, each under a name"
+    reason, instead = f"{refusal.__name__} cannot serialize the parameter", "pass the values as named parameters"
     place = modules.place_of(refusal, "__init__")
     return [Finding(*place, "annotation", f"{reason} {name}", instead) for name in lost]
 
@@ -97,9 +95,7 @@ def _is_authored_class(annotation: object) -> bool:
 
 
 def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Finding]:
-    """Findings about a record: types that state cannot hold, visibility that is not decided by a policy of the record, and a
-    constructor that sets nothing up.
-    """
+    """Check a record for unsupported types, invalid visibility policies, and a constructor that does not set the fields."""
     try:
         options = record_type_of(record).options
     except (TypeError, ValueError) as error:
@@ -120,22 +116,24 @@ def _unsuitable_record(modules: BundleModules, record: type[Record]) -> list[Fin
         policy = option.visibility
         if callable(policy) and (not is_policy(policy) or len(inspect.signature(policy).parameters) != 2):
             replacement = "write a @read.policy of the record that takes (self, who: Principal)"
-            findings.append(Finding(*place, "policy", f"{what} is visible by something else", replacement))
+            findings.append(Finding(*place, "policy", f"the visibility of {what} is not a valid policy", replacement))
         if option.window is not None or option.add is not None or option.key is not None or option.index:
-            findings.append(Finding(*place, "annotation", f"{what} has an option of a document's field", "leave it out"))
+            findings.append(
+                Finding(*place, "annotation", f"{what} has an option that only document fields support", "remove it")
+            )
     if issubclass(record, Event) and redactor_of(record_type_of(record)) is not None:
-        reason = f"{record.__name__} hides something of itself, and who hears of an event hears all of it"
+        reason = f"{record.__name__} has non-public fields, but recipients of an event receive all its fields"
         findings.append(
-            Finding(*modules.place_of(record, ""), "event", reason, "say with emit(..., to=policy) who hears of it")
+            Finding(*modules.place_of(record, ""), "event", reason, "restrict the recipients with emit(..., to=policy)")
         )
     return findings
 
 
 def _needless_dataclass(record: type[Record]) -> tuple[str, str]:
-    """Why a record is no dataclass, and what to write instead."""
+    """Return (reason, fix) for a record that is also decorated with @dataclass."""
     options, name = record.__dataclass_params__, record.__name__  # type: ignore[attr-defined]
     if options.frozen:
-        return f"{name} is a Record, which can change", "leave out @dataclass, or keep it, and do not derive it from Record"
+        return f"{name} is a Record, which cannot be frozen", "remove either @dataclass or the Record base class"
     if options.order:
-        return f"{name} is a Record, and these have no order", "leave out @dataclass, and sort by a key, or write an __lt__"
-    return f"{name} is a Record, which has all that @dataclass gives", "leave out @dataclass"
+        return f"{name} is a Record, which has no ordering", "remove @dataclass, and sort by a key or define __lt__"
+    return f"{name} is a Record, which already provides the features of @dataclass", "remove @dataclass"

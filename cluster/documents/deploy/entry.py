@@ -1,4 +1,4 @@
-"""Finds the document class that the entry of a bundle means, and tells it from the other ones of the bundle."""
+"""Resolves a bundle's entry to its document class, and distinguishes that class from the bundle's other ones."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cluster.documents.deploy.used_names import reached
 
 
 def document_class(modules: BundleModules, entry: str, wanted: str, semantics: int) -> type[Document] | Finding:
-    """The class that is deployed, or why there is none. entry, wanted: see Analysis."""
+    """Return the class to deploy, or a finding that explains why there is none. For `entry` and `wanted`, see `Analysis`."""
     classes = defined_in(modules.modules[entry], Document)
     if wanted and wanted in classes:
         return classes[wanted]
@@ -29,7 +29,7 @@ def document_class(modules: BundleModules, entry: str, wanted: str, semantics: i
 
 
 def choices(modules: BundleModules, entry: str) -> list[str]:
-    """The document classes that an author may mean: those of the entry, or if it has none, of all modules."""
+    """Return the candidate document classes: those of the entry module or, if it has none, those of all modules."""
     classes = defined_in(modules.modules[entry], Document) if entry else {}
     return list(_without_bases(classes or {cls.__name__: cls for cls in modules.classes(Document)}))
 
@@ -40,7 +40,7 @@ def _without_bases(classes: dict[str, type[Document]]) -> dict[str, type[Documen
 
 
 def documents_of(modules: BundleModules, entry: str) -> tuple[type[Document], ...]:
-    """See Declaration.documents. Those of the entry come first. What derives from one of them elsewhere does not replace it."""
+    """Build `Declaration.documents`. The entry module's classes come first, and subclasses elsewhere do not replace them."""
     first = _without_bases(defined_in(modules.modules[entry], Document))
     package = entry.partition(".")[0]
     is_file = entry == package and not hasattr(modules.modules[entry], "__path__")
@@ -55,8 +55,8 @@ def documents_of(modules: BundleModules, entry: str) -> tuple[type[Document], ..
 
 
 def foreign_names(named: Mapping[str, set[str]], cls: type[Document], documents: Iterable[type[Document]]) -> frozenset[str]:
-    """What only other document classes than this one use."""
-    # `documents` are by name, and may have another class of this one's name in its place.
+    """Return the names that only document classes other than `cls` use."""
+    # `documents` is deduplicated by name, so it may contain a different class with the name of `cls`.
     names = {each: {base.__name__ for base in each.__mro__} for each in (cls, *documents)}
     every = set().union(*names.values())
     uses = {each: reached(named, own, every - own) for each, own in names.items()}

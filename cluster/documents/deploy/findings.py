@@ -1,4 +1,4 @@
-"""`Finding`: a reason not to deploy, as every check reports it. And the error that lists them."""
+"""`Finding`, the common result type of all deployment checks, and the error that lists findings."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ FINDINGS_SHOWN_MAX: Final = 100
 
 @dataclass(frozen=True, slots=True, order=True)
 class Finding:
-    """One reason not to deploy."""
+    """An error that prevents a bundle from being deployed, with its location, rule code and suggested fix."""
 
     file: str
     line: int
@@ -26,7 +26,7 @@ class Finding:
 
 
 def invalid(findings: list[Finding]) -> InvalidBundle:
-    """The error that lists findings by file and line. Of very many it shows the first."""
+    """Return the error that lists findings by file and line, up to `FINDINGS_SHOWN_MAX`."""
     ordered = sorted(findings)
     lines = [str(finding) for finding in ordered[:FINDINGS_SHOWN_MAX]]
     if len(ordered) > len(lines):

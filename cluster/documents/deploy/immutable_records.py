@@ -1,13 +1,13 @@
-"""Finds the records that no code changes once they are made: questions of a quiz, moves of a game, prices.
+"""Identifies records that no code mutates after construction, such as quiz questions, game moves or prices.
 
-They are values, so the state may have them in several places: `self.question = self.questions[0]`. Of other records that would
-be two objects where Python has one, and it is refused (see state/places.py).
+They behave as values, so the state may alias them: `self.question = self.questions[0]`. Aliasing any other record is rejected,
+because the state would hold two objects where Python has one (see state/places.py).
 
-A record changes when one of its fields is assigned. It also changes when a list in a field does. So the source may only read
-such a list where it stands, as in `for answer in question.answers`, and not hand it on. What is done to a record before it is
-stored does not count (see unstored.py).
+A record is mutated when a field is assigned or a container in a field is mutated. The source may therefore only read such a
+container in place, as in `for answer in question.answers`, and must not let it escape. Mutations before the record is stored do
+not count (see unstored.py).
 
-Invariant: a record that is found here never changes, whatever the code does. One that is not found may still never change.
+Invariant: the analysis is conservative. A record that it identifies never changes, but it may miss some that never change.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from cluster.documents.state.record import RecordType, record_type_of
 from cluster.documents.state.sets import OrderedSetType
 
 _MAKING: Final = ("__init__", "__post_init__")
-"""Methods that run while a record is made."""
+"""Methods that run during a record's construction."""
 READING: Final = frozenset(
     {
         "all",
@@ -48,7 +48,7 @@ READING: Final = frozenset(
     }
     | {"sum", "tuple", "zip", "Counter"}
 )
-"""Functions that hand on the items of a container, and not the container."""
+"""Functions that let a container's items escape, but not the container itself."""
 _READING_METHODS: Final = (
     frozenset(name for kind in (List, Dict, OrderedSet) for name in dir(kind) if name[0] != "_") - CHANGING - {"put"}
 )
@@ -56,11 +56,12 @@ _COMPOUND: Final = (ast.For, ast.comprehension, ast.Compare, ast.Starred, ast.Fo
 
 
 class Uses(Visitor):
-    """What the code of a bundle does with attributes.
+    """An AST visitor that records which attributes a bundle's code assigns or lets escape.
 
-    changed, handed_on: their names. Those of `self` are also under the name of the class.
-    matched: classes whose fields patterns take by position.
-    compared: the code asks if two values are one object. Each time with the fields that these are, by class and name.
+    changed, handed_on: the names of assigned and escaping attributes. Attributes of `self` are keyed by class name, others by
+    "".
+    matched: the classes whose fields are captured by positional patterns.
+    compared: for each identity comparison (`is`), the (class, field) pairs among its operands.
     """
 
     def __init__(self, known: Known) -> None:
@@ -72,7 +73,7 @@ class Uses(Visitor):
         self.matched: set[str] = set()
         self.compared: list[set[tuple[str, str]]] = []
         self._before = ""
-        """The parameter of an upgrade hook that has the old state. What is stored of it is copied."""
+        """The upgrade hook's parameter for the old state. Values stored from it are copied."""
         self._class = ""
         self._makes = False
         self._above: list[ast.AST] = []
@@ -109,7 +110,7 @@ class Uses(Visitor):
         self.generic_visit(node)
 
     def _only_read(self) -> bool:
-        """Whether a container at this place is only looked at."""
+        """Whether a container at the current node is only read."""
         node, above = self._above[-1], self._above[-2]
         if isinstance(above, ast.Call):
             joins = isinstance(above.func, ast.Attribute) and above.func.attr == "join"
@@ -129,7 +130,7 @@ class Uses(Visitor):
         self.generic_visit(node)
 
     def _is_constant(self, node: ast.expr) -> bool:
-        """Whether it is a constant or a member of an Enum."""
+        """Whether the expression is a constant or an Enum member."""
         return isinstance(node, ast.Constant) or (isinstance(node, ast.Attribute) and root_of(node) in self._known.enums)
 
     def visit_Call(self, node: ast.Call) -> None:
@@ -146,7 +147,7 @@ class Uses(Visitor):
 
 
 def uses_in(trees: Iterable[ast.Module]) -> Uses:
-    """What the code of a bundle does with attributes. The trees are those of the source, before it is instrumented."""
+    """Analyse how a bundle's code uses attributes. The trees must not be instrumented yet."""
     modules = list(trees)
     uses = Uses(known_of(node for tree in modules for node in walk(tree)))
     for tree in modules:
@@ -155,9 +156,9 @@ def uses_in(trees: Iterable[ast.Module]) -> Uses:
 
 
 def mark_unchanging(uses: Uses, records: Iterable[type[Record]], cls: type, fields: Mapping[str, FieldSpec]) -> None:
-    """Note at each record what the code of a bundle never changes: the record itself, or what some of its fields hold.
+    """Mark on each record class what the bundle never mutates: the entire record, or the contents of some fields.
 
-    cls, fields: the document class, and what it declares.
+    cls, fields: the document class and its fields.
     """
     kinds = [(record, record_type_of(record)) for record in records]
     declared = [(record, name, each) for record, kind in kinds for name, each in kind.fields.items()]
@@ -172,7 +173,7 @@ def mark_unchanging(uses: Uses, records: Iterable[type[Record]], cls: type, fiel
 
 
 def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
-    """Whether values of a type that is in a record never change, if nobody hands them on."""
+    """Whether values of a type inside a record are never mutated, provided that they do not escape."""
     kind = kind.without_none
     if kind.leaf or kind in seen:
         return True
@@ -185,12 +186,12 @@ def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
 
 
 def _holds_constants(record: RecordType, name: str, uses: Uses, seen: set[StateType]) -> bool:
-    """Whether what a field of a record holds never changes. The field itself may be assigned."""
+    """Whether the contents of a record field are never mutated. The field itself may be reassigned."""
     kind = record.fields[name]
     handed_on = name in _names(uses.handed_on, record) or record.name in uses.matched
     return (isinstance(kind.without_none, RecordType) or not handed_on) and _stays(kind, uses, seen)
 
 
 def _names(uses: Mapping[str, set[str]], record: RecordType) -> set[str]:
-    """The attributes in these uses that may be those of a record."""
+    """Return the attributes in `uses` that may belong to this record."""
     return set[str]().union(*(uses.get(name, ()) for name in ("", *(base.__name__ for base in record.record.__mro__))))

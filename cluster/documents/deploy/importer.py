@@ -1,10 +1,10 @@
 """Executes the modules of a bundle. Nodes, simulations and tests use the same import hook.
 
-Each module is executed once in a process, under a name that contains the hash of the code. It is registered in sys.modules
-and its source in linecache, so tracebacks, breakpoints and coverage show the author's lines. `import` inside of a bundle
-finds the bundle's own modules and those of allowed_modules.py.
+Each module is executed once per process, under a name that contains the code's hash. It is registered in `sys.modules` and its
+source in `linecache`, so tracebacks, breakpoints and coverage show the author's lines. Within a bundle, `import` resolves only
+the bundle's own modules and those in allowed_modules.py.
 
-This file only executes. class_check.py then checks that everything that the modules hold is immutable.
+This module performs no checks. class_check.py later verifies that all module-level values are immutable.
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ ClassT = TypeVar("ClassT")
 
 
 class BundleModules:
-    """The modules of one bundle, executed on first use.
+    """An importer for the modules of one bundle, which executes each on first use.
 
-    files: paths in the bundle, by the names that tracebacks use. paths: the same by the names of the modules.
+    files: maps the file names in tracebacks to paths in the bundle.
+    paths: maps module names to paths in the bundle.
     """
 
     def __init__(self, analysis: Analysis) -> None:
@@ -49,7 +50,7 @@ class BundleModules:
         sys.modules[self.namespace] = self.root
 
     def module(self, name: str) -> ModuleType:
-        """A module of the bundle. It is executed if it was not yet. Raises whatever its top level raises."""
+        """Return a module of the bundle, executing it on first use. Propagates any error from its top level."""
         found = self.modules.get(name)
         if found is not None:
             return found
@@ -75,16 +76,16 @@ class BundleModules:
         return module
 
     def classes(self, base: type[ClassT]) -> tuple[type[ClassT], ...]:
-        """The bundle's own classes that derive from `base`, by name."""
+        """Return the bundle's own subclasses of `base`, sorted by name."""
         found = {cls.__name__: cls for module in self.modules.values() for cls in defined_in(module, base).values()}
         return tuple(found[name] for name in sorted(found))
 
     def line_of_class(self, module: str, name: str) -> int:
-        """The line at which a module defines a class at its top level, or 1."""
+        """Return the line at which a module defines a top-level class, or 1."""
         return next((first for first, _ in self._lines_of(module).get(name, ())), 1)
 
     def line_of(self, module: str, name: str) -> int:
-        """The line at which a module defines a name. A dotted one is that of a member of a class."""
+        """Return the line at which a module defines a name. A dotted name refers to a class member."""
         line, body = 1, self._trees[module].body
         for part in name.split("."):
             node = next((each for each in body if part == getattr(each, "name", "") or part in _assigned_in(each)), None)
@@ -94,9 +95,7 @@ class BundleModules:
         return line
 
     def place_of(self, owner: type, member: str) -> tuple[str, int]:
-        """File and line of a member of a class. A member of a base class is found there. Without such a member: where the
-        class begins.
-        """
+        """Return the file and line of a class member, searching base classes too. Falls back to the start of the class."""
         found: tuple[str, int] | None = None
         for kind in owner.__mro__:
             name = kind.__module__.removeprefix(f"{self.namespace}.")
@@ -108,7 +107,7 @@ class BundleModules:
         return found or ("", 1)
 
     def _lines_of(self, module: str) -> dict[str, list[tuple[int, dict[str, int]]]]:
-        """The classes at the top of a module by name: where each begins, and the lines of its members."""
+        """Return a module's top-level classes by name, each with its first line and the lines of its members."""
         found = self._lines.get(module)
         if found is None:
             found = self._lines[module] = {}
@@ -119,7 +118,7 @@ class BundleModules:
         return found
 
     def discard(self) -> None:
-        """Remove everything that was registered."""
+        """Unregister the modules from `sys.modules` and `linecache`."""
         for name in [self.namespace, *(module.__name__ for module in self.modules.values())]:
             sys.modules.pop(name, None)
         for path in self.paths.values():
@@ -163,13 +162,13 @@ class BundleModules:
         own = str(module["__name__"]).removeprefix(f"{self.namespace}.").split(".")
         package = own if "__path__" in module else own[:-1]
         if level - 1 > len(package):
-            raise ImportError("a relative import leaves the bundle")
+            raise ImportError("a relative import cannot go outside the bundle")
         kept = package[: len(package) - (level - 1)]
         return ".".join([*kept, name] if name else kept)
 
 
 def defined_in(module: ModuleType, base: type[ClassT]) -> dict[str, type[ClassT]]:
-    """The classes of a module that derive from `base`, without those that it imports."""
+    """Return the subclasses of `base` that a module defines, excluding those that it imports."""
     return {
         name: value
         for name, value in vars(module).items()
@@ -178,6 +177,6 @@ def defined_in(module: ModuleType, base: type[ClassT]) -> dict[str, type[ClassT]
 
 
 def _assigned_in(statement: ast.stmt) -> set[str]:
-    """The names to which a statement assigns."""
+    """Return the names that a statement assigns."""
     targets = statement.targets if isinstance(statement, ast.Assign) else [getattr(statement, "target", statement)]
     return {node.id for target in targets for node in walk(target) if isinstance(node, ast.Name)}

@@ -1,4 +1,4 @@
-"""The rules that a document in TypeScript can break, with examples in that language. See lint_explanations.py."""
+"""Explanations, with TypeScript examples, of the rules that apply to TypeScript documents. See lint_explanations.py."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from cluster.documents.deploy.lint_explanations import EXPLANATIONS
 
 
 def _note(fields: str, *parts: str, version: int = 1) -> str:
-    """A file with a document, and what it exports beside it."""
+    """Return the source of a file that exports a document and the additional `parts`."""
     numbered = f"version: {version}, " if version > 1 else ""
     exports = (f"note = document({{ {numbered}gate: anyone, state: {{ {fields} }} }})", *parts)
     code = "".join(f"export const {each};\n" for each in exports)
@@ -28,9 +28,9 @@ _IN_EUROS: Final = (
 _EXPLAINED: Final = (
     replace(
         EXPLANATIONS["manifest"],
-        refused="a declaration that nodes cannot take, such as two things of one name",
-        instead="what the reason names",
-        why="Nodes know a document by its manifest, which the build makes of its state and its exports.",
+        refused="an invalid declaration, such as two members with the same name",
+        instead="the fix that the error suggests",
+        why="Nodes load a document from its manifest, which the build generates from its state and exports.",
         broken=_note(_NAME, "name = note.message({ run() {} })"),
         repaired=_note(_NAME, "rename = note.message({ run() {} })"),
     ),
@@ -50,7 +50,7 @@ _EXPLAINED: Final = (
     ),
     replace(
         EXPLANATIONS["message"],
-        refused="a message or an argument that pages still use, and that is gone or changed",
+        refused="a removed or changed message or argument that clients may still use",
         deployed=_note(_NAME, "act = note.message({ run() {} })"),
         broken=_note(_NAME, "act = note.message({ args: { text: str }, run() {} })"),
         repaired=_note(_NAME, 'act = note.message({ args: { text: str.default("") }, run() {} })'),
@@ -63,4 +63,4 @@ _EXPLAINED: Final = (
     ),
 )
 IN_TYPESCRIPT: Final = {each.code: each for each in _EXPLAINED}
-"""Their examples are whole files."""
+"""The explanations by code. Their examples are complete files."""

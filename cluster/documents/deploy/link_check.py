@@ -1,7 +1,7 @@
-"""Whether links fit what other spaces export, by the code of both.
+"""Checks links against the exports of other spaces, using the code of both.
 
-The two are deployed at different times. A link whose export is gone, or has another type, is empty, and nothing fails because
-of that. So `moot space deploy --check` names it.
+Spaces are deployed independently. If an export is removed or changes its type, links to it silently become empty, so `moot
+space deploy --check` reports them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,11 @@ from cluster.documents.state import StateType
 
 @dataclass(frozen=True, slots=True)
 class BrokenLink:
-    """A link that has nothing. space, link: who has it. export: `space.name` of what it links to."""
+    """A link that stays empty because its export is missing or has an incompatible type.
+
+    space, link: the linking space and the name of the link.
+    export: the link's target, as `space.name`.
+    """
 
     space: str
     link: str
@@ -26,18 +30,18 @@ class BrokenLink:
 
 
 def may_link(bundle: bytes) -> bool:
-    """Whether code may have links. Most code need not be compiled to know that it has none."""
+    """Whether a bundle may have links. This cheap test avoids compiling most bundles."""
     return b"link" in bundle
 
 
 def sources_of(space: str, program: Program) -> set[str]:
-    """The spaces that documents of this code link to."""
+    """Return the spaces that this program's documents link to."""
     declared = program.declaration.links if isinstance(program, DocumentProgram) else ()
     return {link.prefix.partition(".")[0] or space for link in declared}
 
 
 def broken_links(space: str, programs: Mapping[str, Program]) -> list[BrokenLink]:
-    """The links of a space, and those of others to it, that are empty with this code. programs: the code of each space."""
+    """Return the broken links from and to a space. `programs` has the code of each space."""
     found = []
     for name, program in programs.items():
         for link in program.declaration.links if isinstance(program, DocumentProgram) else ():
@@ -49,9 +53,9 @@ def broken_links(space: str, programs: Mapping[str, Program]) -> list[BrokenLink
 
 
 def _misfit(linking: str, space: str, name: str, source: Program | None, wanted: StateType) -> str:
-    """Why a link of the space `linking` to an export of another one has nothing; empty if it fits."""
+    """Explain why a link from the space `linking` to an export would be empty. Returns "" if it is compatible."""
     if not isinstance(source, DocumentProgram):
-        return f"no space {space} is deployed yet"
+        return f"space {space} is not deployed yet"
     export = next((export for export in source.declaration.exports if export.name == name), None)
     if export is None:
         return f"{space} does not export {name}"

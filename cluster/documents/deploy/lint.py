@@ -1,14 +1,15 @@
-"""Checks the source of a bundle before any of it runs, and lists everything that may not be deployed.
+"""Checks the source of a bundle before any of it runs, and reports everything that prevents deployment.
 
-A document must be a function of its commands, on every node and every supported Python. Nothing in its code may outlive a
-command or avoid the budget. Code that could break this is refused. Each finding has a stable code, the place, the reason
-and a replacement. All findings are reported together.
+A document must be a deterministic function of its commands, on every node and every supported Python version. Its code must not
+keep state between commands or evade the budget. Code that could violate these rules is rejected. Each finding has a stable
+code, a location, a reason and a suggested fix, and all findings are reported together.
 
 Invariant: code without findings reaches the interpreter only through sandbox/author_builtins.py, allowed_modules.py and the
-state. Refused are names that begin and end with two underscores, private names that the bundle does not define, and `getattr`
-and the like. The work of the code is counted elsewhere: sandbox/instrument.py.
+state. Dunder names, private names that the bundle does not define, and reflection such as `getattr` are rejected. Metering is
+done separately, by sandbox/instrument.py.
 
-Code of an older format is checked as strictly as the release of that format did: its nodes may be in the cluster.
+Code of an older format is checked as strictly as that format's release checked it, because the cluster may still have nodes of
+that release.
 """
 
 from __future__ import annotations
@@ -49,18 +50,18 @@ from cluster.documents.state.table import INSTEAD
 
 FINDINGS_MAX: Final = 200
 MEMBERS_MAX: Final = 1_000
-"""Fields and functions of one class."""
+"""Maximum number of fields and functions per class."""
 NESTING_MAX: Final = 100
 NODES_MAX: Final = 200_000
 
 
 class Linter(Visitor):
-    """Collects the findings of one module.
+    """An AST visitor that checks one module against the rules for document code and collects its findings.
 
     modules: the bundle's own modules.
-    private: names with an underscore that the bundle itself defines.
-    decorators: functions that run only while the bundle loads (see registries.py).
-    semantics: the rules of the code (see meter.py).
+    private: the underscore-prefixed names that the bundle itself defines.
+    decorators: the functions that run only while the bundle loads (see registries.py).
+    semantics: the runtime version of the code (see meter.py).
     """
 
     def __init__(
@@ -73,13 +74,13 @@ class Linter(Visitor):
         self._decorators = decorators
         self._semantics = semantics
         self._new = semantics >= 2
-        self._constants: frozenset[str] = frozenset()  # lists, dictionaries and sets of the module
+        self._constants: frozenset[str] = frozenset()  # the module's lists, dicts and sets
         self._definitions: frozenset[str] = frozenset()  # its classes and functions
         self._bound: frozenset[str] = frozenset()
-        self._imported: dict[str, str] = {}  # modules of the standard library, by the name that they have here
+        self._imported: dict[str, str] = {}  # standard library modules, by local name
         self._foreign: set[str] = set()  # names that were imported from the standard library
         self._scopes: list[str] = []  # "class" or "function", outermost first
-        self._hashing = False  # in a `__hash__`, whose result nobody sees
+        self._hashing = False  # inside a `__hash__`, whose result author code cannot observe
 
     def refuse(self, node: ast.AST, code: str, reason: str, replacement: str) -> None:
         if len(self.findings) < FINDINGS_MAX:
@@ -91,7 +92,7 @@ class Linter(Visitor):
             self.refuse(node, *refused)
             return
         if getattr(node, "type_params", None):
-            self.refuse(node, "syntax", "type parameters are not part of the oldest supported Python", "use typing.TypeVar")
+            self.refuse(node, "syntax", "type parameters are not available in Python 3.11", "use typing.TypeVar")
         super().visit(node)
 
     # Modules and names
@@ -105,14 +106,14 @@ class Linter(Visitor):
 
     def visit_ImportFrom(self, node: ast.ImportFrom) -> None:
         if any(alias.name == "*" for alias in node.names):
-            self.refuse(node, "import", "a star import hides what is used", "name what you import")
+            self.refuse(node, "import", "star imports are not allowed", "import each name explicitly")
             return
         for alias in node.names:
             renamed = alias.asname not in (None, alias.name)
             if alias.name not in GUARDED_TYPES or (renamed and self._new):
                 self._check_bound(node, alias.asname or alias.name)
             elif renamed:
-                self.refuse(node, "shadowing", f"{alias.name} is counted by that name", "import it under its own name")
+                self.refuse(node, "shadowing", f"{alias.name} is metered by its name", "import it under its own name")
         if node.level:
             return
         module = node.module or ""
@@ -131,29 +132,31 @@ class Linter(Visitor):
 
     def _refuse_member(self, node: ast.AST, module: str, name: str) -> None:
         known = allowed_modules.names(module, self._semantics) or frozenset()
-        replacement = lint_rules.MEMBERS.get(name) or self._import_of(name) or f"it has {_listed(known)}"
+        replacement = lint_rules.MEMBERS.get(name) or self._import_of(name) or f"available names: {_listed(known)}"
         self.refuse(node, "import", f"{module}.{name} is not available to documents", replacement)
 
     def _import_of(self, name: str) -> str:
-        """How a name could be imported, or nothing."""
+        """Return a suggestion for importing a name, or an empty string."""
         if allowed_modules.names(name, self._semantics) is not None:
             return f"write `import {name}`"
         module = allowed_modules.module_with(name, self._semantics)
         return f"write `from {module} import {name}`" if module else ""
 
     def _refuse_unbound(self, tree: ast.Module) -> None:
-        """Refuse names that nothing binds, each at its first use."""
+        """Report each undefined name at its first use."""
         refused: set[str] = set()
         for node in unbound(tree, BUILTIN_NAMES | lint_rules.INTERPRETERS | lint_rules.BUILTINS.keys()):
             if node.id not in refused and not is_special(node.id):
                 refused.add(node.id)
                 replacement = self._import_of(node.id) or "define it, or correct its spelling"
                 if node.id == "ctx":
-                    replacement = "only write handlers take it, as (self, ctx: Command); let one set a field"
-                self.refuse(node, "undefined-name", f"nothing defines {node.id}", replacement)
+                    replacement = (
+                        "only @on handlers receive it, as (self, ctx: Command); have a handler store the value in a field"
+                    )
+                self.refuse(node, "undefined-name", f"{node.id} is not defined", replacement)
 
     def _module_of(self, node: ast.expr) -> str:
-        """The module of the standard library that an expression names, or nothing."""
+        """Return the standard library module that an expression refers to, or an empty string."""
         if isinstance(node, ast.Name):
             return self._imported.get(node.id, "")
         owner = self._module_of(node.value) if isinstance(node, ast.Attribute) else ""
@@ -164,9 +167,9 @@ class Linter(Visitor):
             return True
         code, reason, replacement = lint_rules.MODULES.get(name.partition(".")[0], lint_rules.OUTSIDE)
         if any(known.endswith(f".{name}") for known in self._modules):
-            replacement = f"it is in the package of the document: write `from .{name} import ...`"
+            replacement = f"it is in the document's package: write `from .{name} import ...`"
         elif name.startswith("moot.") and "moot" in self._modules:
-            replacement = "give moot.py another name, because it hides the package moot"
+            replacement = "rename moot.py, because it shadows the package moot"
         self.refuse(node, code, f"module {name} {reason}", replacement)
         return False
 
@@ -176,24 +179,24 @@ class Linter(Visitor):
             return
         if refused is not None and node.id not in self._bound and isinstance(node.ctx, ast.Load):
             if self._new and node.id == "type":
-                self.refuse(node, "reflection", "type is no value here", "call it with one argument: type(value)")
+                self.refuse(node, "reflection", "type cannot be used as a value", "call it with one argument: type(value)")
                 return
             code, reason, replacement = refused
             self.refuse(node, code, f"{node.id} {reason}", replacement)
         elif node.id in lint_rules.INTERPRETERS and node.id not in self._bound and isinstance(node.ctx, ast.Load):
-            self.refuse(node, "builtin", f"{node.id} is not available to documents", "do without")
+            self.refuse(node, "builtin", f"{node.id} is not available to documents", "remove it")
         elif is_special(node.id):
-            self.refuse(node, "special-name", f"{node.id} belongs to the interpreter", "use another name")
+            self.refuse(node, "special-name", f"{node.id} is a reserved name", "use another name")
         elif not isinstance(node.ctx, ast.Load):
             self._check_bound(node, node.id)
 
     def _check_bound(self, node: ast.AST, name: str) -> None:
         if name in GUARDED_TYPES and self._scopes[-1:] != ["class"]:
-            self.refuse(node, "shadowing", f"{name} is a built-in type and is counted by that name", "choose another name")
+            self.refuse(node, "shadowing", f"{name} is a built-in type and cannot be rebound", "choose another name")
         elif name.startswith("_moot") or is_special(name):
-            self.refuse(node, "special-name", f"{name} belongs to the interpreter", "use another name")
+            self.refuse(node, "special-name", f"{name} is a reserved name", "use another name")
         elif name == "self" and self._scopes:
-            self.refuse(node, "shadowing", "self is bound to the document", "choose another name")
+            self.refuse(node, "shadowing", "self cannot be rebound", "choose another name")
 
     def visit_Attribute(self, node: ast.Attribute) -> None:
         self._check_attribute(node, node.attr, node.value)
@@ -213,11 +216,11 @@ class Linter(Visitor):
                 return
             on_super = isinstance(owner, ast.Call) and isinstance(owner.func, ast.Name) and owner.func.id == "super"
             if not (on_super and name in lint_rules.SPECIAL_METHODS):
-                self.refuse(node, "special-name", f".{name} belongs to the interpreter", lint_rules.instead_of_special(name))
+                self.refuse(node, "special-name", f".{name} is a reserved name", lint_rules.instead_of_special(name))
         elif name.startswith(lint_rules.FRAME_PREFIXES):
-            self.refuse(node, "special-name", f".{name} belongs to the interpreter", "use another name")
+            self.refuse(node, "special-name", f".{name} is a reserved name", "use another name")
         elif name.startswith("_") and name not in self._private:
-            self.refuse(node, "private-name", f".{name} is private to code outside the bundle", "use what is public")
+            self.refuse(node, "private-name", f".{name} is private and not defined in the bundle", "use a public name")
 
     # Functions and classes
 
@@ -229,7 +232,7 @@ class Linter(Visitor):
         else:
             self._check_bound(node, node.name)
             if node.name in lint_rules.FRAMEWORK_PRIVATE - self._private and self._scopes[-1:] == ["class"]:
-                self.refuse(node, "private-name", f"{node.name} is taken by the runtime", "choose another name")
+                self.refuse(node, "private-name", f"{node.name} is reserved by the runtime", "choose another name")
         self._check_parameters(node)
         for part in (*node.decorator_list, *(each.annotation for each in parameters_of(node)), node.returns):
             if part is not None:
@@ -240,7 +243,7 @@ class Linter(Visitor):
         if any(_is_read(decorator) for decorator in node.decorator_list):
             for inner in walk(node):
                 if _is_written(inner) and root_of(inner) == "self":
-                    self.refuse(inner, "write-in-read", f"{node.name} may only read", "write in a handler under @on")
+                    self.refuse(inner, "write-in-read", f"{node.name} is read-only", "move the write to an @on handler")
         outer, self._hashing = self._hashing, self._new and _only_hashes(node)
         self._within("function", node.body)
         self._hashing = outer
@@ -248,38 +251,41 @@ class Linter(Visitor):
     def _check_parameters(self, node: ast.FunctionDef | ast.Lambda) -> None:
         for parameter in parameters_of(node):
             if parameter.arg in GUARDED_TYPES or is_special(parameter.arg) or parameter.arg.startswith("_moot"):
-                self.refuse(parameter, "shadowing", f"{parameter.arg} is taken by Python", "choose another name")
+                self.refuse(parameter, "shadowing", f"{parameter.arg} is a reserved name", "choose another name")
         for default in defaults_of(node):
             if self._is_mutable(default):
-                self.refuse(default, "mutable-default", "a default is shared by all calls", "use None, or a tuple")
+                self.refuse(default, "mutable-default", "a mutable default is shared by all calls", "use None, or a tuple")
             self.visit(default)
 
     def _check_generator(self, node: ast.FunctionDef) -> None:
-        """Refuse generator functions where nobody could take their items, or where code would run when they are forgotten."""
+        """Reject generators that the runtime would call, and those that would run code when they are garbage-collected."""
         if not any(yields(node)):
             return
         if any(ast.unparse(decorator).startswith(("on.", "read.")) for decorator in node.decorator_list):
-            self.refuse(node, "generator", f"{node.name} is called by the runtime, which takes no items", "return a list")
+            self.refuse(node, "generator", f"{node.name} is called by the runtime and cannot be a generator", "return a list")
         for block in walk(node):
             if isinstance(block, ast.Try) and block.finalbody and any(yields(block)):
-                reason = "the finally block would run when the generator is forgotten, at another time on every node"
+                reason = "the finally block would run when the generator is garbage-collected, at a different time on each node"
                 self.refuse(block, "generator", reason, "yield outside of it, or return a list")
 
     def _check_constants(self, node: ast.FunctionDef) -> None:
-        """Refuse functions that change what the module holds."""
+        """Reject functions that mutate module-level objects."""
         local = frozenset(_bound(node)) - {node.name}
         levels = self._decorators.get(node.name, 0) if self._new and not self._scopes else 0
         filling = frozenset(run_when_loading(node, levels))
         for inner in walk(node):
             name = _changed(inner)
             if name in self._constants and name not in local and inner not in filling:
-                reason = f"{name} is a constant, which all documents share"
+                reason = f"{name} is a constant that all documents share"
                 self.refuse(inner, "module-mutable", reason, "change a copy of it, or declare a field")
             elif isinstance(inner, ast.Attribute) and not isinstance(inner.ctx, ast.Load):
                 owner = ast.unparse(inner.value)
                 if owner in self._definitions and owner not in local:
                     self.refuse(
-                        inner, "module-mutable", f"all documents share {owner}", "keep it in an instance, or in a field"
+                        inner,
+                        "module-mutable",
+                        f"{owner} is shared by all documents",
+                        "keep the value in an instance or a field",
                     )
 
     def visit_Lambda(self, node: ast.Lambda) -> None:
@@ -291,7 +297,7 @@ class Linter(Visitor):
 
     def visit_ClassDef(self, node: ast.ClassDef) -> None:
         if self._scopes:
-            self.refuse(node, "nested-class", "a class made while a command runs is never the same again", "put it at the top")
+            self.refuse(node, "nested-class", "nested classes are not allowed", "define it at module level")
         self._check_bound(node, node.name)
         enumeration = any("Enum" in ast.unparse(base) for base in node.bases)
         for base in node.bases:
@@ -300,11 +306,11 @@ class Linter(Visitor):
                 root = root.value
             name = root.id if isinstance(root, ast.Name) else ""
             if not enumeration and (name in GUARDED_TYPES or name == "property" or name in self._foreign or not name):
-                self.refuse(base, "base-class", f"a subclass of {ast.unparse(base)} would step around the budget", "hold one")
+                self.refuse(base, "base-class", f"a subclass of {ast.unparse(base)} would bypass metering", "use composition")
         for option in node.keywords:
             newer = ("space", "source", "page")[: {1: 0, 2: 2}.get(self._semantics)]
             if option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
-                self.refuse(node, "base-class", f"class option {option.arg} is not available", "leave it out")
+                self.refuse(node, "base-class", f"class option {option.arg} is not available", "remove it")
         for part in [*node.decorator_list, *node.bases, *node.keywords]:
             self.visit(part)
         self._check_members(node)
@@ -314,32 +320,32 @@ class Linter(Visitor):
         self._within("class", node.body)
 
     def _check_members(self, node: ast.ClassDef) -> None:
-        """Refuse a class so large that nodes would serve nobody while they read it."""
+        """Reject a class so large that reading it would stall a node."""
         count = sum(isinstance(inner, ast.AnnAssign | ast.FunctionDef) for inner in node.body)
         if count > MEMBERS_MAX and self._semantics >= 3:
-            reason = f"{node.name} has {count:,} fields and functions, and a class has at most {MEMBERS_MAX:,}"
+            reason = f"{node.name} has {count:,} fields and functions, but at most {MEMBERS_MAX:,} are allowed"
             self.refuse(node, "annotation", reason, "keep many values of one type in a list, a dict or a Table")
 
     def _check_handlers(self, node: ast.ClassDef) -> None:
-        """Refuse a handler whose name another one takes: Python forgets the first, and nobody would notice."""
+        """Reject a handler that a later method of the same name silently replaces."""
         functions = [inner for inner in node.body if isinstance(inner, ast.FunctionDef)] if self._new else []
         last = {function.name: function for function in functions}
         for function in functions:
             marks = {ast.unparse(mark).partition(".")[0] for mark in function.decorator_list}
             if last[function.name] is not function and marks & {"on", "read"}:
-                reason = f"another {function.name} in line {last[function.name].lineno} takes its place"
-                self.refuse(function, "handler", reason, "give each handler a name of its own")
+                reason = f"{function.name} is redefined on line {last[function.name].lineno}"
+                self.refuse(function, "handler", reason, "give each handler a unique name")
 
     def _check_presence(self, node: ast.ClassDef) -> None:
-        """Refuse code that reads a Presence field. Presence is in no log, so such code would not be a function of the log."""
+        """Reject code that reads a Presence field. Presence is not logged, so such code could not be replayed."""
         hidden = _fields_of(node, "Presence")
         for inner in walk(node) if hidden else ():
             if is_of_self(inner) and inner.attr in hidden:
-                reason = f"{inner.attr} is what connections show each other, and is in no log"
-                self.refuse(inner, "presence", reason, "let clients send what handlers should know")
+                reason = f"{inner.attr} is a Presence field, which is not logged and cannot be accessed here"
+                self.refuse(inner, "presence", reason, "have clients send the value in a message")
 
     def _check_tables(self, node: ast.ClassDef) -> None:
-        """Refuse methods of lists, dictionaries and sets that a Table lacks."""
+        """Reject list, dict and set methods that a Table does not have."""
         tables = _fields_of(node, "Table") if self._new else ()
         for inner in walk(node) if tables else ():
             if (
@@ -359,26 +365,24 @@ class Linter(Visitor):
         self._scopes.pop()
 
     def _check_level(self, node: ast.stmt) -> None:
-        """Modules and classes only declare. They compute nothing and hold nothing that could change."""
+        """Check that a statement in a module or class body is a declaration, with no side effects or mutable state."""
         value: ast.expr | None = None
-        instead = "let a function return the value, and assign it"
+        instead = "compute the value in a function and assign its result"
         if isinstance(node, ast.Assign) or (isinstance(node, ast.AnnAssign) and not self._scopes):
             value = node.value
         elif isinstance(node, ast.AnnAssign):
             pass  # a field: each document gets a copy of its default; mutable_globals.py checks other classes
         elif isinstance(node, ast.If):
             if not (isinstance(node.test, ast.Name) and node.test.id == "TYPE_CHECKING") and not self._skips(node):
-                self.refuse(node, "top-level", "modules and classes declare, they do not decide", instead)
+                self.refuse(node, "top-level", "`if` is not allowed in a module or class body", instead)
         elif not isinstance(node, ast.FunctionDef | ast.ClassDef | ast.Import | ast.ImportFrom | ast.Pass) and not (
             isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
         ):
             refused = type(node).__name__ in lint_rules.STATEMENTS
             if not refused:
-                self.refuse(node, "top-level", "modules and classes declare, they do not act", instead)
+                self.refuse(node, "top-level", "a module or class body may contain only declarations", instead)
         if value is not None and (isinstance(value, ast.GeneratorExp) if self._new else self._is_mutable(value)):
-            self.refuse(
-                node, "module-mutable", "what a module or class holds is shared by all documents", "use a tuple or a field"
-            )
+            self.refuse(node, "module-mutable", "this mutable value would be shared by all documents", "use a tuple or a field")
 
     def _skips(self, node: ast.stmt) -> bool:
         """Whether a statement never runs in a document."""
@@ -407,7 +411,7 @@ class Linter(Visitor):
 
     def visit_ExceptHandler(self, node: ast.ExceptHandler) -> None:
         if node.type is None:
-            self.refuse(node, "bare-except", "would catch the end of the budget", "name the exceptions, or Exception")
+            self.refuse(node, "bare-except", "a bare except would catch budget errors", "name the exceptions, or Exception")
         if node.name:
             self._check_bound(node, node.name)
         self.generic_visit(node)
@@ -415,14 +419,14 @@ class Linter(Visitor):
     def visit_Try(self, node: ast.Try) -> None:
         for statement in node.finalbody:
             for inner in _leaving(statement):
-                self.refuse(inner, "finally", "leaving a finally block swallows what was raised", "leave after it")
+                self.refuse(inner, "finally", "jumping out of a finally block discards the exception", "jump after the block")
         self.generic_visit(node)
 
     def visit_Assign(self, node: ast.Assign) -> None:
         if self._new and self._scopes[-1:] == ["class"] and _declares_for_python(node):
             return
         if self._scopes[-1:] == ["class"] and any(isinstance(one, ast.Name) and is_special(one.id) for one in node.targets):
-            self.refuse(node, "special-name", "special methods are written as def", "use a named method")
+            self.refuse(node, "special-name", "special names cannot be assigned in a class", "use a named method")
             return
         self.generic_visit(node)
 
@@ -439,24 +443,24 @@ class Linter(Visitor):
     def _check_target(self, target: ast.expr) -> None:
         for inner in walk(target) if not self._new else ():
             if isinstance(inner, ast.Starred):
-                self.refuse(inner, "starred-target", "copies without being counted", "unpack inside the loop")
+                self.refuse(inner, "starred-target", "a starred loop target bypasses metering", "unpack inside the loop")
 
     def visit_Compare(self, node: ast.Compare) -> None:
         if len(node.ops) > 1 and any(isinstance(operator, ast.In | ast.NotIn) for operator in node.ops):
-            self.refuse(node, "chained-membership", "means something else than it seems", "join two tests with `and`")
+            self.refuse(node, "chained-membership", "`in` cannot be chained", "join two tests with `and`")
         self.generic_visit(node)
 
     def visit_Constant(self, node: ast.Constant) -> None:
         if isinstance(node.value, complex):
-            self.refuse(node, "complex", "is not available", "use two floats")
+            self.refuse(node, "complex", "complex numbers are not available", "use two floats")
         elif isinstance(node.value, int) and node.value.bit_length() > NUMBER_BITS_MAX:
-            self.refuse(node, "long-number", f"whole numbers have at most {NUMBER_BITS_MAX} bits", "use a shorter one")
+            self.refuse(node, "long-number", f"integers are limited to {NUMBER_BITS_MAX} bits", "use a smaller one")
 
     def visit_MatchClass(self, node: ast.MatchClass) -> None:
         for name in node.kwd_attrs:
             self._check_attribute(node, name, None)
-            if name in LOOKED_UP_METHODS and not self._new:  # newer code: see patterns.py
-                self.refuse(node, "pattern", f"a pattern cannot take {name}", "use an attribute in the case's body")
+            if name in LOOKED_UP_METHODS and not self._new:  # patterns.py handles later formats
+                self.refuse(node, "pattern", f"a pattern cannot capture {name}", "use an attribute in the case's body")
         self.generic_visit(node)
 
     def visit_MatchAs(self, node: ast.MatchAs) -> None:
@@ -468,7 +472,7 @@ class Linter(Visitor):
         if isinstance(node.func, ast.Attribute) and node.func.attr in lint_rules.DATE_METHODS and not self._says_zone(node):
             code, reason, replacement = lint_rules.DATE_METHODS[node.func.attr]
             if isinstance(node.func.value, ast.Name) and node.func.value.id == "ctx" and node.func.attr == "now":
-                reason, replacement = "is no method of ctx", "write ctx.now without parentheses"
+                reason, replacement = "is not a method of ctx", "write ctx.now without parentheses"
             self.refuse(node, code, f".{node.func.attr}() {reason}", replacement)
         if (
             self._new
@@ -476,7 +480,7 @@ class Linter(Visitor):
             and node.func.attr == "format"
             and _reaches_inside(node.func.value)
         ):
-            reason = "a field of a template names an argument and nothing inside of it"
+            reason = "a format field cannot access attributes or items"
             self.refuse(node, "reflection", reason, "use an f-string")
         if self._new:
             self._check_encoding(node)
@@ -485,14 +489,14 @@ class Linter(Visitor):
             if node.func.id == "super" and (node.args or node.keywords):
                 self.refuse(node, "super", "super takes no arguments here", "write super()")
             elif node.func.id in ("property", "staticmethod", "classmethod"):
-                self.refuse(node, "property", f"{node.func.id} is a decorator", "write it above a def")
+                self.refuse(node, "property", f"{node.func.id} can only be a decorator", "write it above a def")
             elif self._new and node.func.id == "type" and len(node.args) == 1 and not node.keywords:
                 self.visit(node.args[0])
                 return
         self.generic_visit(node)
 
     def _check_encoding(self, node: ast.Call) -> None:
-        """Refuse to convert text from or to an encoding that documents do not have, if the source names it."""
+        """Reject a literal text encoding or error handler that documents do not support."""
         match node.func:
             case ast.Name("str" | "bytes") | ast.Attribute(ast.Name("str" | "bytes"), "encode" | "decode"):
                 given = node.args[1:3]
@@ -505,7 +509,7 @@ class Linter(Visitor):
             if not (isinstance(value, ast.Constant) and isinstance(value.value, str)):
                 continue
             if what == "encoding" and encoding_of(value.value) is None:
-                reason = f"documents do not have the encoding {value.value!r}"
+                reason = f"the encoding {value.value!r} is not available to documents"
                 self.refuse(node, "encoding", reason, f"use one of {', '.join(dict.fromkeys(ENCODINGS.values()))}")
             elif what == "errors" and value.value not in ERRORS:
                 self.refuse(node, "encoding", f"errors={value.value!r} is not available", f"use one of {', '.join(ERRORS)}")
@@ -518,36 +522,36 @@ class Linter(Visitor):
 
     def _check_written(self, node: ast.AST, template: str) -> None:
         if self._new and (found := unwritten(template)):
-            reason = f"{found} depends on the machine, or is no directive of strftime"
-            self.refuse(node, "platform", reason, "use others, such as %d, %-d or %Y")
+            reason = f"{found} depends on the machine, or is not a strftime directive"
+            self.refuse(node, "platform", reason, "use portable directives, such as %d, %-d or %Y")
 
     def _check_date_format(self, node: ast.Call) -> None:
-        """Refuse formats of dates that are no functions of the text or the date alone, if the source has the format."""
+        """Reject a literal date format whose result depends on more than the string or the date."""
         match node:
             case ast.Call(ast.Attribute(attr="strftime"), [*_, ast.Constant(str(template))]):
                 self._check_written(node, template)
             case ast.Call(ast.Attribute(attr="strptime"), [_, ast.Constant(str(template))]) if found := unread(template):
-                reason = f"strptime cannot read {found} in a document, or not twice"
+                reason = f"the strptime directive {found} is unsupported or repeated"
                 instead = 'write the parts of the date, such as "%d.%m.%Y %H:%M", or use datetime.fromisoformat(text)'
                 self.refuse(node, "platform", reason, instead)
 
     def _says_zone(self, node: ast.Call) -> bool:
-        """Whether a method of a date or time gives the same result on every machine, if the moment itself has a time zone."""
+        """Whether a call of a date or time method is machine-independent, provided that the value has a time zone."""
         name = node.func.attr if isinstance(node.func, ast.Attribute) else ""
         given = len(node.args) + len(node.keywords)
         return self._new and given >= lint_rules.SAME_WITH_ZONE.get(name, given + 1)
 
 
 def parse(path: str, source: bytes, semantics: int = SEMANTICS) -> tuple[ast.Module | None, list[Finding]]:
-    """Parse one file, or find why the oldest supported Python could not. The tree is None then."""
+    """Parse one file as the oldest supported Python would. Returns the tree, or None if parsing failed, and the findings."""
     try:
         tree = parsed(source, path) if semantics >= 2 else ast.parse(source, filename=path, feature_version=(3, 11))
         deepest, count = _extent(tree)
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:
         line = getattr(error, "lineno", None) or 1
-        return None, [Finding(path, line, "syntax", f"is not Python 3.11: {error}", "correct it")]
+        return None, [Finding(path, line, "syntax", f"invalid Python 3.11: {error}", "correct it")]
     if deepest > NESTING_MAX or count > NODES_MAX:
-        reason = f"is nested deeper than {NESTING_MAX} or has more than {NODES_MAX} elements"
+        reason = f"the file is nested deeper than {NESTING_MAX} levels or has more than {NODES_MAX} syntax nodes"
         return None, [Finding(path, 1, "syntax", reason, "split it")]
     return tree, [Finding(path, line, "syntax", *why) for line, *why in newer_syntax(source, semantics)]
 
@@ -560,17 +564,17 @@ def findings_in(
     decorators: Mapping[str, int],
     semantics: int,
 ) -> list[Finding]:
-    """What may not be deployed of one file that was parsed."""
+    """Return the findings for one parsed file."""
     linter = Linter(path, modules, private, decorators, semantics)
     linter.visit(tree)
     return linter.findings
 
 
 def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> frozenset[str]:
-    """Names with a leading underscore that the classes of the bundle define. Its methods may use them. So are `__format__`,
-    `encode` and `decode` if it has methods of its own by these names.
+    """Return the underscore-prefixed names that the bundle's classes define, and that its code may therefore use.
 
-    Some of them may be names of our own classes as well (FRAMEWORK_PRIVATE): the loader renames them.
+    The result also has `__format__`, `encode` and `decode` if the bundle defines methods with these names. The loader renames
+    names that collide with those of Moot's own classes (FRAMEWORK_PRIVATE).
     """
     found: set[str] = set()
     fields: set[str] = set()
@@ -590,20 +594,20 @@ def private_names(trees: Iterable[ast.Module], semantics: int = SEMANTICS) -> fr
 
 
 def _reaches_inside(template: ast.expr) -> bool:
-    """Whether this is a string for `format` with a field like {player.name} or {0[1]}."""
+    """Whether this is a literal format string with attribute or item access, such as {player.name} or {0[1]}."""
     if not (isinstance(template, ast.Constant) and isinstance(template.value, str)):
         return False
     try:
         return any(field and not set(field).isdisjoint(".[") for _, field, _, _ in string.Formatter().parse(template.value))
     except ValueError:
-        return False  # raised again where it is used
+        return False  # the error is raised again at run time
 
 
 def document_family(trees: Iterable[ast.Module]) -> tuple[frozenset[str], frozenset[str]]:
-    """The names of document classes, and of the plain classes from which they derive, directly or through others."""
+    """Return the names of the document classes, and of the plain classes that they derive from, directly or indirectly."""
     bases = bases_in(trees)
     documents, mixins = {"Document"}, set[str]()
-    for _ in bases:  # at most as often as classes derive from each other
+    for _ in bases:  # the inheritance depth is at most the number of classes
         known = len(documents), len(mixins)
         documents |= {name for name, above in bases.items() if above & documents}
         mixins |= {base for name in documents | mixins for base in bases.get(name, ())} - documents
@@ -613,8 +617,9 @@ def document_family(trees: Iterable[ast.Module]) -> tuple[frozenset[str], frozen
 
 
 def _only_hashes(node: ast.FunctionDef) -> bool:
-    """Whether this is a `__hash__` that returns `hash(...)`, or several joined by `^`, and does nothing else with the number.
-    What is found by it is then the same everywhere.
+    """Whether this is a `__hash__` that only returns `hash(...)`, or several such calls joined by `^`.
+
+    The hash value then cannot leak, so lookups give the same results on every node.
     """
     if node.name != "__hash__" or node.decorator_list or not isinstance(node.body[-1], ast.Return):
         return False
@@ -638,7 +643,7 @@ def _declares_for_python(node: ast.Assign) -> bool:
 
 
 def _lists_exports(node: ast.stmt) -> bool:
-    """Whether this is `__all__ = ["Board"]`. Tools read it, and documents cannot."""
+    """Whether this is `__all__ = ["Board"]`, which only tools can read."""
     return (
         isinstance(node, ast.Assign)
         and [ast.unparse(target) for target in node.targets] == ["__all__"]
@@ -648,19 +653,19 @@ def _lists_exports(node: ast.stmt) -> bool:
 
 
 def _value(node: ast.stmt) -> ast.expr:
-    """What a statement assigns."""
+    """Return the value that a statement assigns."""
     found = node.value if isinstance(node, ast.Assign | ast.AnnAssign) else None
     return found or ast.Constant(None)
 
 
 def assigned(node: ast.stmt) -> str:
-    """The name that a statement assigns to; empty if it does something else."""
+    """Return the name that a statement assigns, or an empty string."""
     target = node.targets[0] if isinstance(node, ast.Assign) else node.target if isinstance(node, ast.AnnAssign) else None
     return target.id if isinstance(target, ast.Name) else ""
 
 
 def _changed(node: ast.AST) -> str:
-    """The name of a container that is changed in place; empty if none is."""
+    """Return the name of the container that a node mutates in place, or an empty string."""
     owner: ast.expr | None = None
     if isinstance(node, ast.Subscript) and not isinstance(node.ctx, ast.Load):
         owner = node.value
@@ -670,10 +675,10 @@ def _changed(node: ast.AST) -> str:
 
 
 def _extent(tree: ast.AST) -> tuple[int, int]:
-    """How deep a tree is nested, and how many nodes it has.
+    """Return the depth and node count of a tree.
 
-    The limits also count operators and contexts, which `children` leaves out: at most two for each other node, and one level
-    below it.
+    The limits also count operators and contexts, which `children` omits. Those add at most two nodes per other node and one
+    level, so the exact count is needed only near a limit.
     """
     depth, count = _extent_by(children, tree)
     return (depth, count) if depth < NESTING_MAX and 3 * count <= NODES_MAX else _extent_by(ast.iter_child_nodes, tree)
@@ -692,7 +697,7 @@ def _extent_by(below: Callable[[ast.AST], Iterable[ast.AST]], tree: ast.AST) -> 
 
 
 def _bound(tree: ast.AST) -> Iterator[str]:
-    """Every name that the module binds somewhere."""
+    """Yield every name that is bound anywhere in the tree."""
     for node in walk(tree):
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
             yield node.id
@@ -722,7 +727,7 @@ def _is_written(node: ast.AST) -> TypeGuard[ast.Attribute | ast.Subscript]:
 
 
 def _fields_of(node: ast.ClassDef, kind: str) -> frozenset[str]:
-    """The fields that a class declares with this type of ours. An author's own `Table` takes no types in brackets."""
+    """Return the fields that a class declares with Moot's generic type `kind`. An author's own `Table` has no subscript."""
     declared = [part for part in node.body if isinstance(part, ast.AnnAssign) and isinstance(part.target, ast.Name)]
     named = {part.target.id: ast.unparse(part.annotation).strip("'\"") for part in declared}  # type: ignore[union-attr]
     return frozenset(name for name, annotation in named.items() if annotation.startswith(f"{kind}["))

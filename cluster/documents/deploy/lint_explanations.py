@@ -1,9 +1,9 @@
-"""Explains every reason not to deploy: `moot space explain` prints it, and docs/authoring/refusals.md is made of it.
+"""Explanations of all deployment rules, printed by `moot space explain` and used to generate docs/authoring/refusals.md.
 
     python -m cluster.documents.deploy.lint_explanations > docs/authoring/refusals.md
 
-Invariant: every code of a finding is here. Each `broken` is refused for that code, and each `repaired` is accepted. Tests load
-these examples, and compare the page with the file.
+Invariant: every finding code is explained here. Each `broken` example is rejected with that code, and each `repaired` example
+is accepted. Tests load the examples and compare the generated page with the file.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ _IMPORTED: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """One rule.
+    """The documentation of one deployment rule, with a failing and a passing example.
 
-    code: as findings name it.
-    refused, instead: a row of the table.
+    code: the code that findings use.
+    refused, instead: the cells of the rule's table row.
     why: the purpose of the rule.
-    broken, repaired: modules, without the line that imports from moot. Empty if a module of Python cannot break the rule.
-    entry: the document class, where there are several.
-    deployed: the module that a space has before, for rules about new versions.
+    broken, repaired: example modules, without the import from moot. Empty if a Python module cannot violate the rule.
+    entry: the document class, if the example has several.
+    deployed: the previously deployed module, for rules about new versions.
     """
 
     code: str
@@ -41,20 +41,20 @@ class Explanation:
 
 
 def whole(module: str) -> str:
-    """A module of an example, with the line that imports from moot."""
+    """Return an example module with its import from moot added."""
     library, blank, rest = module.partition("\n\n") if module.startswith(("import ", "from ")) else ("", "", module)
     names = ", ".join(sorted(set(_IMPORTED.findall(rest))))
     return f"{library}{blank}from moot import {names}\n\n{rest}"
 
 
 def _stage(body: str, *, top: str = "", fields: str = "    notes: list[str] = field.public()\n") -> str:
-    """A document whose one handler has this body."""
+    """Return the source of a document whose only handler has this body."""
     handler = f"    @on.message\n    def act(self, ctx: Command) -> None:\n{indent(body, ' ' * 8)}\n"
     return f"{top}\n\nclass Stage(Document):\n    gate = anyone\n\n{fields}\n{handler}".lstrip("\n")
 
 
 def _waiting(body: str) -> str:
-    """A document whose one flow has this body."""
+    """Return the source of a document whose only flow has this body."""
     flow = f"async def remind(self, ctx: Command) -> None:\n{indent(body, ' ' * 4)}"
     start = "@on.message\ndef act(self, ctx: Command) -> None:\n    ctx.start(self.remind)"
     notes = "notes: list[str] = field.public()"
@@ -755,7 +755,7 @@ EXPLANATIONS: Final = {each.code: each for group in GROUPS.values() for each in 
 
 
 def page() -> str:
-    """docs/authoring/refusals.md, as Markdown."""
+    """Return the Markdown of docs/authoring/refusals.md."""
     lines = [
         "# Deployment checks",
         "",

@@ -1,8 +1,8 @@
-"""The names that authors may not use, with the reason and a replacement: tables for lint.py.
+"""The tables of forbidden names for lint.py, each with a reason and a suggested fix.
 
-Invariant: a name is refused for what it would reach, never for how it looks. Anything that is refused here and could be
-reached in another way is also left out of sandbox/author_builtins.py and allowed_modules.py. These tables explain; those
-two protect.
+Invariant: a name is rejected for what it gives access to, never for its spelling. Anything listed here that could be reached in
+another way is also omitted from sandbox/author_builtins.py and allowed_modules.py. Those two modules enforce the rules; these
+tables explain them.
 """
 
 from __future__ import annotations
@@ -40,54 +40,57 @@ MODULES: Final[dict[str, _Why]] = (
         "zoneinfo",
         "platform",
         "depends on the time zones that are installed on each node",
-        "keep UTC, and let pages show local time, or take the offset as a parameter",
+        "store UTC and convert it in the client, or take the offset as a parameter",
     )
     | _all(
         "hmac",
         "secrets",
-        "would need a secret, which every replica and every log would have",
-        "let a program in front of the cluster check signatures",
+        "needs a secret, which would be stored on every replica and in every log",
+        "verify signatures in a proxy in front of the cluster",
     )
-    | _all("random secrets", "randomness", "draws from outside the command", "use ctx.random or ctx.new_id()")
+    | _all("random secrets", "randomness", "is nondeterministic", "use ctx.random or ctx.new_id()")
     | _all(
         "os sys io pathlib shutil tempfile socket ssl http urllib requests subprocess logging sqlite3 pickle shelve glob "
         "platform signal ctypes mmap",
         "input-output",
-        "reaches outside the document",
-        "let a client or a worker do it and send the result as a message",
+        "performs I/O",
+        "do it in a client or a worker, and send the result as a message",
     )
     | _all(
         "threading multiprocessing concurrent asyncio queue contextvars _thread",
         "threads",
-        "is for more than one thread, and a document runs one command at a time",
+        "is for concurrency, but a document executes commands serially",
         "write plain functions",
     )
     | _all(
         "json",
         "import",
         "is not on the list of modules a document may import",
-        "return values as they are, and take parameters with their types; an HTTP handler has request.json",
+        "use typed parameters and results, which Moot encodes; in an HTTP handler, use request.json",
     )
-    | _all("re", "regular-expression", "has matches whose cost cannot be bounded", "use methods of str")
+    | _all("re", "regular-expression", "has unbounded matching cost", "use methods of str")
     | _all(
         "importlib builtins inspect types gc weakref ast dis traceback operator copy abc",
         "reflection",
-        "reaches the interpreter or other code",
-        "write it out as plain Python",
+        "exposes interpreter internals",
+        "write the code without reflection",
     )
 )
 OUTSIDE: Final[_Why] = ("import", "is not on the list of modules a document may import", "put what you need in the bundle")
 MEMBERS: Final[dict[str, str]] = dict.fromkeys(("uuid1", "uuid4"), "use ctx.new_id()") | dict.fromkeys(
     ("Dialect", "Sniffer", "excel", "excel_tab", "field_size_limit", "register_dialect", "unix_dialect"),
-    'give the options to the reader: csv.reader(lines, delimiter=";")',
+    'pass the options to the reader: csv.reader(lines, delimiter=";")',
 )
-"""What to write for members of modules that documents may import."""
+"""Suggested replacements for unavailable members of allowed modules."""
 BUILTINS: Final[dict[str, _Why]] = (
-    _all("open input", "input-output", "reaches outside the document", "send the data as a message")
+    _all("open input", "input-output", "performs I/O", "send the data as a message")
     | _all(
-        "hash", "hash", "depends on the process", "use the value itself as a key; a __hash__ may return hash((self.a, self.b))"
+        "hash",
+        "hash",
+        "differs between processes",
+        "use the value itself as a key; a __hash__ may return hash((self.a, self.b))",
     )
-    | _all("id", "identity", "is an address in memory", "use ctx.new_id() or a table's row name")
+    | _all("id", "identity", "returns a memory address", "use ctx.new_id() or a table's row name")
     | _all(
         "eval exec compile getattr setattr delattr hasattr vars dir globals locals type memoryview bytearray breakpoint help "
         "exit quit complex BaseException slice",
@@ -97,36 +100,36 @@ BUILTINS: Final[dict[str, _Why]] = (
     )
 )
 ATTRIBUTES: Final[dict[str, _Why]] = _all(
-    "format_map translate maketrans", "platform", "cannot be bounded", "use format or replace"
-) | _all("as_integer_ratio with_traceback add_note mro", "reflection", "is not available to documents", "do without")
+    "format_map translate maketrans", "platform", "has unbounded cost", "use format or replace"
+) | _all("as_integer_ratio with_traceback add_note mro", "reflection", "is not available to documents", "remove it")
 NEWER_ATTRIBUTES: Final = frozenset({"translate", "maketrans"})
-"""What is refused in code of format 1 alone."""
+"""Attributes that are rejected only in format 1."""
 DATE_METHODS: Final[dict[str, _Why]] = (
     _all("now utcnow today", "ambient-time", "reads the clock", "use ctx.now")
-    | _all("strftime ctime", "platform", "depends on the machine's language", "use isoformat()")
-    | _all("strptime", "platform", "depends on the machine's language", "use datetime.fromisoformat(text)")
+    | _all("strftime ctime", "platform", "depends on the machine's locale", "use isoformat()")
+    | _all("strptime", "platform", "depends on the machine's locale", "use datetime.fromisoformat(text)")
     | _all(
         "astimezone fromtimestamp utcfromtimestamp timestamp",
         "platform",
         "depends on the machine's time zone",
-        "say which: moment.astimezone(UTC), datetime.fromtimestamp(seconds, UTC)",
+        "specify the time zone: moment.astimezone(UTC), datetime.fromtimestamp(seconds, UTC)",
     )
 )
-assert set(DATE_METHODS) == AMBIENT_METHODS, "what is refused in the source is refused when it is reached another way"
+assert set(DATE_METHODS) == AMBIENT_METHODS, "the linter and the sandbox must reject the same date methods"
 SAME_WITH_ZONE: Final = {"astimezone": 1, "ctime": 0, "fromtimestamp": 2, "strftime": 1, "strptime": 2, "timestamp": 0}
-"""Methods of these that do not depend on the machine when a time zone is known, by the arguments that they need then."""
+"""The date methods that are machine-independent given a time zone, with the number of arguments that they then need."""
 READABLE: Final = frozenset({"__name__", "__class__", "__members__"})
-"""Special attributes that may be read."""
+"""Dunder attributes that may be read."""
 INSTEAD_OF_SPECIAL: Final = {
     "__cause__": "keep the first exception in a variable",
     "__context__": "keep the first exception in a variable",
     "__dict__": "name the attributes, or use dataclasses.asdict",
 }
-"""What to write instead of a special attribute, where it is no function or operator."""
+"""Suggested replacements for dunder attributes that have no equivalent function or operator."""
 
 
 def instead_of_special(name: str) -> str:
-    """What to write instead of a special attribute."""
+    """Suggest a replacement for a dunder attribute."""
     plain = name.strip("_")
     if name in INSTEAD_OF_SPECIAL:
         return INSTEAD_OF_SPECIAL[name]
@@ -141,11 +144,11 @@ def instead_of_special(name: str) -> str:
 CHANGING: Final = frozenset(
     _words("append extend insert remove pop clear sort reverse update setdefault popitem add discard difference_update")
 )
-"""Methods that change a list, a dictionary or a set."""
+"""Methods that mutate a list, dict or set."""
 NAMED_TUPLE: Final = frozenset({"_replace", "_asdict", "_fields", "_make"})
-"""What named tuples have, and no object of ours under these names that authors hold."""
+"""The underscore-prefixed members of named tuples. No Moot object that author code can reach has these names."""
 BASES: Final = frozenset({"abc", "collections.abc"})
-"""Modules whose classes may be derived from: all that they do is done by the methods of the author."""
+"""Modules whose classes may be subclassed, because all their behaviour goes through the author's methods."""
 FRAME_PREFIXES: Final = (
     "gi_",
     "cr_",
@@ -169,23 +172,23 @@ SPECIAL_METHODS: Final = frozenset(
     )
 )
 NEWER_METHODS: Final = frozenset({"__enter__", "__exit__", "__float__", "__hash__", "__int__", "__reversed__"})
-"""Special methods that code of format 1 does not have."""
+"""Special methods that are allowed since format 2."""
 NEWER_STATEMENTS: Final = (ast.Yield, ast.YieldFrom, ast.Nonlocal, ast.With)
-"""What is refused in code of format 1 alone."""
+"""Statements that are rejected only in format 1."""
 MUTABLE: Final = (ast.List, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast.SetComp, ast.GeneratorExp)
 STATEMENTS: Final[dict[str, tuple[str, str, str]]] = {
-    "AsyncFunctionDef": ("async", "a document does not wait", "write a plain def"),
-    "AsyncFor": ("async", "a document has no asynchronous iterators", "write a plain for"),
-    "AsyncWith": ("async", "a document has no asynchronous contexts", "write a plain with"),
-    "Await": ("async", "a document does not wait", "write a plain call"),
-    "With": ("with", "a document has nothing to close", "write plain statements"),
-    "Global": ("global", "a module must not change", "declare a field"),
+    "AsyncFunctionDef": ("async", "async code is not supported here", "write a plain def"),
+    "AsyncFor": ("async", "asynchronous iterators are not supported", "write a plain for"),
+    "AsyncWith": ("async", "asynchronous context managers are not supported", "write a plain with"),
+    "Await": ("async", "async code is not supported here", "write a plain call"),
+    "With": ("with", "with statements are not supported", "write plain statements"),
+    "Global": ("global", "global variables cannot be assigned", "declare a field"),
     "Nonlocal": ("nonlocal", "a closure's variables would outlive a command", "return the value, or hold it in an object"),
     "Yield": ("generator", "a suspended function would outlive its caller", "return a list, or use a generator expression"),
     "YieldFrom": ("generator", "a suspended function would outlive its caller", "return a list, or use a generator expression"),
-    "TryStar": ("exception-group", "is not available", "use except"),
-    "TypeAlias": ("syntax", "is not part of the oldest supported Python", "assign the type to a name"),
-    "TemplateStr": ("syntax", "is not part of the oldest supported Python", "use an f-string"),
+    "TryStar": ("exception-group", "except* is not available", "use except"),
+    "TypeAlias": ("syntax", "type statements are not available in Python 3.11", "assign the type to a name"),
+    "TemplateStr": ("syntax", "template strings are not available in Python 3.11", "use an f-string"),
 }
 
 
@@ -196,11 +199,11 @@ def _private_of(*classes: type) -> frozenset[str]:
 
 FRAMEWORK_PRIVATE: Final = _private_of(
     Command, Dict, Document, Lazy, List, OrderedSet, PlainSet, Principal, Random, Record, Refused, StateRoot, Table, Tally, Text
-) | {"_carried", "_depth", "_now_ms", "_path", "_seed"}  # nodes of 0.1.0 have these too
-"""Private names of the objects that authors hold. No bundle may define or use them.
+) | {"_carried", "_depth", "_now_ms", "_path", "_seed"}  # release 0.1.0 has these too
+"""The private names of the Moot objects that author code can reach. A bundle must not define or use them.
 
-A new name in this set refuses bundles that were deployed before and define it. So new ones begin with `_moot`, which no author
-can define; a test has the list.
+Adding a name to this set would reject deployed bundles that define it. New private names therefore start with `_moot`, which
+authors cannot define. A test pins the set.
 """
 
 INTERPRETERS: Final = frozenset(name for name in dir(builtins) if not name.startswith("_")) - BUILTIN_NAMES

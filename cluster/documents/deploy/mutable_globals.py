@@ -1,11 +1,11 @@
-"""Finds everything in a loaded bundle that could carry something from one command to the next.
+"""Detects objects in a loaded bundle that could carry state from one command to the next.
 
-Modules, classes and functions outlive commands, and all documents of a node share them. So everything that they hold must
-be constant: immutable values, classes, and functions whose defaults and closures are constant too, and who do not bind the
-variables of their closure anew.
+Modules, classes and functions outlive commands and are shared by all documents on a node, so everything that they hold must be
+constant. That allows immutable values, classes, and functions that have constant defaults and closures and do not rebind their
+closure variables.
 
-Invariant: when nothing is found, author code can reach no object that it could change and that outlives a command, except
-through the state.
+Invariant: if nothing is found, the document's state is the only mutable data that author code can reach and that outlives a
+command.
 """
 
 from __future__ import annotations
@@ -62,12 +62,12 @@ _DESCRIPTORS: Final = (
     type(vars(_NAMED)["one"]),
 )
 _WITHOUT_STATE: Final = ("abc", "collections.abc", "typing")
-"""Modules whose classes have nothing but methods."""
+"""Modules whose classes have only methods."""
 _REBINDING: Final = frozenset((dis.opmap["STORE_DEREF"], dis.opmap["DELETE_DEREF"]))
 
 
 def changeable(module: types.ModuleType) -> Iterator[str]:
-    """The names of a module that hold something that could change. Names inside of its classes are dotted."""
+    """Yield the names in a module that hold mutable values. Class members have dotted names."""
     for name, value in vars(module).items():
         if is_special(name):
             continue
@@ -100,13 +100,13 @@ def _changeable_in(cls: type) -> Iterator[str]:
 
 
 def _is_mixed_in(cls: type) -> bool:
-    """Whether documents derive from a class. Its annotations are fields of theirs then."""
+    """Whether a document derives from this class, which makes its annotations document fields."""
     derived: list[type] = cls.__subclasses__()
     return any(issubclass(each, Document) or _is_mixed_in(each) for each in derived)
 
 
 def is_constant(value: Any, levels: int = LEVELS_MAX) -> bool:
-    """Whether neither the value nor anything that it holds can change. Objects without attributes get none from now on."""
+    """Whether a value is deeply immutable. As a side effect, seals author objects that have no attributes."""
     if levels == 0:
         return False
     if type(value) in SCALAR_TYPES or isinstance(value, _CONSTANT):
@@ -137,18 +137,18 @@ def is_constant(value: Any, levels: int = LEVELS_MAX) -> bool:
 
 
 def _is_bare(value: Any) -> bool:
-    """Whether this is an object of the author that has no attributes."""
+    """Whether this is an instance of an author's class that has no attributes."""
     kinds = [kind for kind in type(value).__mro__ if kind is not object and kind.__module__ not in _WITHOUT_STATE]
     slots = any(vars(kind).get("__slots__") for kind in kinds)
     return all(kind.__module__.startswith(PREFIX) for kind in kinds) and not slots and not getattr(value, "__dict__", None)
 
 
 def _held(value: Any) -> list[Any] | None:
-    """The values that a function, a method or a wrapper of one holds; None when `value` is none of these."""
+    """Return the values that a function, method or function wrapper holds, or None if `value` is none of these."""
     if isinstance(value, types.FunctionType):
         cells = [_content(cell) for cell in value.__closure__ or ()]
         if not is_authored(value) and (METER.semantics >= 2 or value.__globals__ is vars(dataclasses)):
-            return cells  # defaults of Python's functions and of ours are marks of their modules
+            return cells  # defaults in standard library and Moot functions are sentinels
         return [*cells, *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()]
     if isinstance(value, types.BuiltinFunctionType | types.MethodType):
         owner = value.__self__
@@ -167,10 +167,10 @@ def _held(value: Any) -> list[Any] | None:
 
 
 def _rebinds(code: types.CodeType, outer: frozenset[str]) -> bool:
-    """Whether code has a `nonlocal` for one of these variables."""
+    """Whether the code rebinds one of these closure variables with `nonlocal`."""
     if not outer:
         return False
-    binds = not _REBINDING.isdisjoint(code.co_code[::2])  # few do, and disassembling takes long
+    binds = not _REBINDING.isdisjoint(code.co_code[::2])  # a fast pre-check, because disassembling is slow
     if binds and any(step.opcode in _REBINDING and step.argval in outer for step in dis.get_instructions(code)):
         return True
     inner = [constant for constant in code.co_consts if isinstance(constant, types.CodeType)]

@@ -1,7 +1,7 @@
-"""Finds names of which CPython would say only when their line runs that nothing binds them, such as after a forgotten import.
+"""Detects undefined names, such as a missing import, which CPython would report only when the line runs.
 
-Scopes are those of Python. A name counts as bound wherever its scope binds it somewhere, also after the line that uses it.
-Annotations are left out: those that matter are evaluated when the class is read.
+Scoping follows Python's rules. A name counts as defined if its scope binds it anywhere, even after the use. Annotations are
+skipped, because the relevant ones are evaluated when the class is read.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ _NONE: Final = frozenset[str]()
 
 
 def unbound(tree: ast.Module, known: frozenset[str]) -> Iterator[ast.Name]:
-    """Every use of a name that nothing binds. known: names that need no binding."""
+    """Yield every use of an undefined name. `known` has the names that need no definition."""
     statements = [statement for statement in tree.body if not is_script(statement)]
     return _unbound(statements, known | _bound(statements), _NONE)
 
 
 def imported_modules(tree: ast.Module) -> dict[str, str]:
-    """The modules that `import` binds, by a name that stands for nothing else in the file."""
+    """Return the modules that `import` statements bind, by local name. Names with other bindings in the file are omitted."""
     modules: dict[str, str] = {}
     others: set[str] = set()
     for node in walk(tree):
@@ -38,7 +38,7 @@ def imported_modules(tree: ast.Module) -> dict[str, str]:
 
 
 def _bound(nodes: Iterable[ast.AST]) -> frozenset[str]:
-    """The names that these nodes bind in the scope in which they stand."""
+    """Return the names that these nodes bind in their enclosing scope."""
     found: set[str] = set()
     pending = list(nodes)
     while pending:
@@ -52,7 +52,7 @@ def _bound(nodes: Iterable[ast.AST]) -> frozenset[str]:
 
 
 def _unbound(nodes: Iterable[ast.AST], bound: frozenset[str], members: frozenset[str]) -> Iterator[ast.Name]:
-    """members: names of the class around, which its methods do not see."""
+    """Yield the uses of undefined names. `members` has the names of the enclosing class, which its methods cannot see."""
     for node in nodes:
         if isinstance(node, ast.Name):
             if isinstance(node.ctx, ast.Load) and node.id not in bound and node.id not in members:

@@ -1,4 +1,4 @@
-"""Finds source that the running interpreter has parsed and that Python 3.11 would refuse."""
+"""Detects source that the running interpreter accepts but Python 3.11 would reject."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ _NAMED_ESCAPE: Final = re.compile(r"\\(?:N\{([^}]*)\}|.)", re.DOTALL)
 
 
 def newer_syntax(source: bytes, semantics: int) -> Iterator[tuple[int, str, str]]:
-    """The line, the reason and the replacement of each finding."""
+    """Yield (line, reason, replacement) for each finding."""
     if line := newer_f_string(source):
-        reason = "this f-string is not part of the oldest supported Python"
-        yield line, reason, "use other quotes inside it, and no backslash or comment"
+        reason = "this f-string is not valid in Python 3.11"
+        yield line, reason, "use different quotes inside it, and no backslash or comment"
     if semantics >= 4 and (not source.isascii() or b"\\N{" in source):
         yield from _newer_characters(source)
 
 
 def newer_f_string(source: bytes) -> int:
-    """The line of an f-string that only Python 3.12 and later accept (PEP 701), or 0. Older versions refuse it themselves."""
+    """Return the line of an f-string that needs Python 3.12 (PEP 701), or 0. Older versions reject it while parsing."""
     if sys.version_info < (3, 12):
         return 0
     enclosing: list[str] = []
@@ -45,7 +45,7 @@ def newer_f_string(source: bytes) -> int:
 
 
 def _newer_characters(source: bytes) -> Iterator[tuple[int, str, str]]:
-    raw: list[bool] = []  # of the f-strings that are open
+    raw: list[bool] = []  # whether each open f-string is raw
     for token in tokenize.tokenize(io.BytesIO(source).readline):
         kind, text = tokenize.tok_name[token.type], token.string
         if kind == "NAME" and (has_newer(text) or not set(JOINERS).isdisjoint(text)):

@@ -1,9 +1,10 @@
-"""The outline of a module with findings: what it declares, without the code that was refused.
+"""Reduces a module with findings to its outline: its declarations, without the rejected code.
 
-It can be loaded, so that a deployment that is refused tells at once what is wrong with the source and with the declarations.
-Functions with findings keep their name and signature, and lose their body. Refused imports are left out, with what uses them.
+The outline can be loaded, so a rejected deployment reports errors in the source and in the declarations together. Functions
+with findings keep their name and signature but lose their body. Rejected imports are removed, along with the code that uses
+them.
 
-Invariant: an outline has no findings of its own, so it may run like other code.
+Invariant: an outline has no findings of its own, so it is as safe to run as any other code.
 """
 
 from __future__ import annotations
@@ -16,9 +17,10 @@ from cluster.documents.source import walk
 
 
 def outline(tree: ast.Module, lines: Collection[int], check: Callable[[ast.Module], Sequence[Finding]]) -> bool:
-    """Reduce a module to its outline. False if that is not possible, because the declarations themselves were refused.
+    """Reduce a module to its outline, in place. Returns False if the declarations themselves were rejected.
 
-    lines: those with findings. check: the findings of a module.
+    lines: the lines with findings.
+    check: returns the findings of a module.
     """
     outliner = _Outliner(lines, check)
     outliner.visit(tree)
@@ -30,7 +32,11 @@ def _name(node: ast.AST) -> str:
 
 
 class _Outliner(ast.NodeTransformer):
-    """gone: the names whose imports were left out. possible: whether everything that was refused could be left out."""
+    """An AST transformer that removes rejected imports and the bodies of rejected functions.
+
+    gone: the names whose imports were removed.
+    possible: whether all rejected code could be removed.
+    """
 
     def __init__(self, lines: Collection[int], check: Callable[[ast.Module], Sequence[Finding]]) -> None:
         self.gone: set[str] = set()
@@ -43,7 +49,7 @@ class _Outliner(ast.NodeTransformer):
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.stmt:
         left_out = self._refused(node) or not self.gone.isdisjoint(map(_name, walk(ast.Module(node.body, []))))
-        if left_out and node.name.startswith("__"):  # what is read of `__init__` is its body
+        if left_out and node.name.startswith("__"):  # later checks inspect the body of `__init__`
             self.possible = False
         elif left_out:
             node.body = [ast.copy_location(ast.Pass(), node.body[0])]

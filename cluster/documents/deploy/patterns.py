@@ -1,7 +1,7 @@
-"""Refuses patterns that would take a method of a built-in type: `case str(join=join)`.
+"""Rejects patterns that would capture a method of a built-in type: `case str(join=join)`.
 
-These methods are charged for because the instrumentation looks them up, and a pattern looks up by itself. But `title` and
-`count` are also ordinary names of fields, so they may be taken from classes of the bundle that declare them.
+These methods are metered because the instrumentation intercepts their lookup, which a pattern bypasses. However, `title` and
+`count` are also common field names, so patterns may capture them from bundle classes that declare them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from cluster.documents.source import class_name, classes_in, set_on_self, walk
 
 
 def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
-    """The findings about the patterns of a bundle. trees: by path."""
+    """Return the findings about a bundle's patterns. `trees` is keyed by path."""
     patterns = [(path, node) for path, tree in trees.items() for node in walk(tree) if isinstance(node, ast.MatchClass)]
     if not patterns:
         return []
@@ -27,7 +27,7 @@ def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
             path,
             node.lineno,
             "pattern",
-            f"a pattern cannot take {name}, a method of built-in types",
+            f"a pattern cannot capture {name}, a method of built-in types",
             "use an attribute in the case's body",
         )
         for path, node in patterns
@@ -37,7 +37,7 @@ def refused_patterns(trees: Mapping[str, ast.Module]) -> list[Finding]:
 
 
 def _members(classes: list[ast.ClassDef]) -> dict[str, set[str]]:
-    """What classes declare, by their names. Members of enumerations are left out: they may be strings, with their methods."""
+    """Return the members that each class declares, by class name. Enums are omitted, because their members may be strings."""
     bases: defaultdict[str, set[str]] = defaultdict(set)
     members: defaultdict[str, set[str]] = defaultdict(set)
     for node in classes:

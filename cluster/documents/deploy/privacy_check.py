@@ -1,10 +1,10 @@
-"""Finds visibility markers that would have no effect, and settles who sees each field of a record.
+"""Detects visibility markers that would have no effect, and resolves the visibility of each record field.
 
-The check fails closed: it does not list the wrong places for a marker. Every marker that a bundle creates must be the value of
-a field of a document or a record (see state/census.py).
+The check fails closed. Instead of listing the invalid places for a marker, it requires every marker that a bundle creates to be
+the value of a document or record field (see state/census.py).
 
-Newly deployed code is refused for these findings. Code of formats 1 to 3 must still load and replay, so its records only hide
-from viewers what their authors meant to hide (`RecordType.narrowed`), and `moot status` reports the findings.
+These findings cause new code to be rejected. Code of formats 1 to 3 must still load and replay, so its records apply the
+intended visibility only in views (`RecordType.narrowed`), and `moot status` reports the findings.
 """
 
 from __future__ import annotations
@@ -37,7 +37,10 @@ _MARKER: Final = re.compile(r"\.(public|private|visible)\b")
 
 
 class PrivacyCheck:
-    """The check of one bundle. It is created after the modules have run, and before the document class is read."""
+    """A check that every visibility marker in a bundle, such as `field.private()`, takes effect.
+
+    Create it after the modules have run and before the document class is read.
+    """
 
     def __init__(self, modules: BundleModules, census: Census, semantics: int) -> None:
         self._modules = modules
@@ -48,7 +51,7 @@ class PrivacyCheck:
         """For `Declaration.warnings`."""
         self._markers = {id(marker.options) for marker in census.markers}
         self._placed: set[int] = set()
-        """The markers that are attributes of a class: they declare a field, or have a finding there."""
+        """The IDs of markers that are class attributes. Each either declares a field or already has a finding."""
         records = [record for record in census.records if issubclass(record, Record)]
         defined = [kind for module in modules.modules.values() for kind in defined_in(module, object).values()]
         for kind in dict.fromkeys(base for each in (*defined, *records) for base in each.__mro__):
@@ -59,7 +62,7 @@ class PrivacyCheck:
                 self._settle(record_type, name)
 
     def findings(self) -> list[Finding]:
-        """All findings. Call it after the class is read, which evaluates the annotations that are strings."""
+        """Return all findings. Call it after the class is read, because reading it evaluates string annotations."""
         files = self._modules.files
         unplaced = [marker for marker in self._census.markers if id(marker.options) not in self._placed]
         places = {(files[marker.file], marker.line) for marker in unplaced if marker.file in files}
@@ -72,7 +75,10 @@ class PrivacyCheck:
         return [*dict.fromkeys(self._findings), *(Finding(*place, *_IGNORED) for place in places)]
 
     def sender_assignments(self) -> list[Finding]:
-        """Where a handler assigns `ctx.sender`. In formats 1 to 3, the policies of records then judge that principal."""
+        """Find assignments to `ctx.sender`.
+
+        In formats 1 to 3, record policies are then evaluated for the assigned principal.
+        """
         kinds = _types_of([record for record in self._census.records if issubclass(record, Record)])
         if not any(callable(options.visibility) for kind in kinds for options in kind.options.values()):
             return []
@@ -102,7 +108,7 @@ class PrivacyCheck:
                     self._findings.append(Finding(*self._modules.place_of(kind, name), *_IGNORED))
 
     def _settle(self, record_type: RecordType, name: str) -> None:
-        """Decide who sees a field of a record."""
+        """Resolve the visibility of a record field."""
         record, options = record_type.record, record_type.options[name]
         meant = [(options.visibility, record._declared[name][2]), *self._inherited(record, name)]
         if self._semantics < RESOLVING_SEMANTICS:
@@ -120,7 +126,7 @@ class PrivacyCheck:
                 if problem is not None and problem.refuses:
                     self._report(*problem.where, "policy", problem.reason, problem.replacement)
                 elif isinstance(policy, AllOf) and self._semantics < RESOLVING_SEMANTICS:
-                    reason = f"answers show {record.__name__}.{name} without asking the override of {visibility.__name__}"
+                    reason = f"answers show {record.__name__}.{name} without checking the override of {visibility.__name__}"
                     self._report(record, visibility.__name__, "policy", reason, "deploy it again")
         if any(visibility == "private" for visibility, _ in meant):
             settled: Any = "private"
@@ -134,7 +140,7 @@ class PrivacyCheck:
             record_type.narrowed[name] = settled
 
     def _inherited(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
-        """The visibility that a base gives a field, and that base, if the record has lost it without a marker of its own."""
+        """Return (visibility, base class) if the record dropped a field's inherited visibility without a marker of its own."""
         bases = [kind for kind in record.__mro__ if issubclass(kind, Record) and name in kind._declared]
         own = [(kind._declared[name][1], kind) for kind in bases if kind._declared[name][2] is kind]
         marked, base = next(((options, kind) for options, kind in own if id(options) in self._markers), (None, record))
@@ -144,7 +150,7 @@ class PrivacyCheck:
         spelling = f"visible({policy.__qualname__}, ...)" if inspect.isfunction(policy) else "private(...)"
         instead = f"write `{name}: TYPE = field.{spelling}`, or field.public(...) to show it"
         if marked is not record._declared[name][1]:
-            self._report(record, name, "privacy", f"{base.__name__} hides {name}, and {record.__name__} would show it", instead)
+            self._report(record, name, "privacy", f"{base.__name__} hides {name}, but {record.__name__} would show it", instead)
             return [(marked.visibility, base)]
         is_plain = name in vars(record) and not hasattr(type(vars(record)[name]), "__get__")
         if base is not record and is_plain and self._semantics >= RESOLVING_SEMANTICS:
@@ -152,7 +158,7 @@ class PrivacyCheck:
         return []
 
     def _annotated(self, record: type[Record], name: str) -> list[tuple[Any, type]]:
-        """What the markers in the annotation of a field say, each with the class that has the annotation."""
+        """Return the visibilities of the markers in a field's annotation, each with the class that has the annotation."""
         if not self._census.metadata:
             return []
         annotation, _, owner = record._declared[name]
@@ -164,7 +170,7 @@ class PrivacyCheck:
         self._findings.append(Finding(*self._modules.place_of(kind, member), code, reason, replacement))
 
     def _annotations_in(self, module: str) -> set[tuple[str, int]]:
-        """The places in a module whose annotations spell out a marker."""
+        """Return the locations of the annotations in a module that contain a marker."""
         path = self._modules.paths.get(module.partition(".")[2])
         file = next((file for file, each in self._modules.files.items() if each == path), None)
         if path is None or file is None:
@@ -174,13 +180,13 @@ class PrivacyCheck:
         return {(path, each.lineno) for each in annotations if each is not None and _MARKER.search(ast.unparse(each))}
 
     def _place_in(self, owner: type) -> tuple[str, int]:
-        """The place of a class's first field with `Annotated`, or else of the class."""
+        """Return the location of a class's first `Annotated` field, or else of the class."""
         annotations = inspect.get_annotations(owner)
         return self._modules.place_of(owner, next((name for name in annotations if "Annotated" in str(annotations[name])), ""))
 
 
 def _types_of(records: list[type[Record]]) -> Iterator[RecordType]:
-    """The types of those records that have one. Whatever uses the others is refused."""
+    """Yield the types of the valid records. Code that uses an invalid record is rejected elsewhere."""
     for record in records:
         try:
             yield record_type_of(record)
@@ -193,7 +199,7 @@ def _all_of(policies: list[Any]) -> AllOf:
 
 
 def _visibility_of(value: object) -> Any:
-    """What a value in `Annotated` says about visibility, if anything. It may lack its parentheses: `field.private`."""
+    """Return the visibility that a value in `Annotated` specifies, or None. The marker may be uncalled: `field.private`."""
     if isinstance(value, FieldOptions):
         return value.visibility
     if inspect.ismethod(value) and value.__self__ is field:
@@ -202,7 +208,7 @@ def _visibility_of(value: object) -> Any:
 
 
 def _is_for_documents(kind: type) -> bool:
-    """Whether a class is a document, or a plain class that nothing but documents mix in."""
+    """Whether a class is a document, or a mixin that only documents use."""
     if issubclass(kind, Document):
         return True
     bundle = kind.__module__.partition(".")[0]

@@ -1,4 +1,4 @@
-"""Tells the files of an author from what editors and tools keep between them."""
+"""Distinguishes an author's project files from the files that editors and tools create."""
 
 from __future__ import annotations
 
@@ -8,20 +8,18 @@ from pathlib import Path
 from typing import Final
 
 IGNORED_DIRECTORIES: Final = frozenset({"__pycache__", "tests", "build", "dist", "node_modules"})
-"""Directories of a project that have none of the document's code."""
+"""Project directories that contain no document code."""
 _ENVIRONMENT: Final = "pyvenv.cfg"
-"""The file that makes a folder a virtual environment."""
+"""The file that marks a directory as a virtual environment."""
 
 
 def is_authors(name: str) -> bool:
-    """Whether a file or folder belongs to a project by its name. Editors keep old text in `game.py~`, and unsaved text in
-    `#game.py#`.
-    """
+    """Whether a file or directory name belongs to the project, unlike an editor's backup `game.py~` or autosave `#game.py#`."""
     return not (name.startswith(".") or name.endswith("~") or name[0] == name[-1] == "#" or name in IGNORED_DIRECTORIES)
 
 
 def saved_files(root: Path, suffixes: str | tuple[str, ...] = "", *, below: bool = True) -> dict[Path, int]:
-    """When the author's files in a folder were saved, in nanoseconds. below: also in the folders there."""
+    """Return the modification times of the author's files in a directory, in nanoseconds. `below` includes subdirectories."""
     found = {}
     for folder, folders, names in os.walk(root):
         if below and _ENVIRONMENT in names:
@@ -29,6 +27,6 @@ def saved_files(root: Path, suffixes: str | tuple[str, ...] = "", *, below: bool
             continue
         folders[:] = filter(is_authors, folders) if below else ()
         for file in [Path(folder, name) for name in names if name.endswith(suffixes) and is_authors(name)]:
-            with suppress(OSError):  # an editor replaces it just now, or it is a link that leads nowhere
+            with suppress(OSError):  # an editor is replacing the file, or it is a dangling link
                 found[file] = file.stat().st_mtime_ns
     return found

@@ -25,7 +25,7 @@ from cluster.documents.state.errors import Refused
 from cluster.documents.state.fields import ABSENT
 
 _NAMED: Final = re.compile(r"(?:\A|(?<=\n)|(?<=\. ))([a-z_]+(?:, [a-z_]+)*|[A-Z_]{3,}): ")
-"""The beginning of what a docstring says about a parameter or an attribute."""
+"""Matches the start of a parameter or attribute description in a docstring."""
 GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Base classes": ("Document", "Record", "Event", "Refused", "Aggregate"),
     "Declarations": ("field", "on", "read", "anyone", "latest", "link", "links", "measure"),
@@ -98,7 +98,7 @@ _RECEIVERS: Final[dict[str, str]] = {
 }
 """The text in front of a member's name. For other classes it is the name of the class."""
 _DECORATED: Final = frozenset(("F", "P", "Any", "Callable[[F], F]", "Declared", "DeclaredIndex"))
-"""Types of decorated functions and of measures. They tell a reader nothing and are left out."""
+"""The types of decorated functions and of measures. They are omitted because they are uninformative."""
 _SHORTER: Final = {
     "Callable[[Command, *Arguments], object]": "Callable",
     "Callable[Concatenate[Command, Maybe[Any], ...], object]": "Callable",
@@ -162,7 +162,7 @@ def _limits() -> Iterator[str]:
 
 
 def page() -> str:
-    """docs/authoring/reference.md, as Markdown."""
+    """Return the Markdown of docs/authoring/reference.md."""
     lines = [
         "# Document API reference",
         "",
@@ -198,7 +198,7 @@ def page() -> str:
 
 
 def _wrapped(line: str) -> str:
-    """The line folded to the page's width, unless it is a table row."""
+    """Wrap a line to the page's width, unless it is a table row."""
     if line.startswith("|"):
         return line
     indent = "  " if line.startswith("- ") else ""
@@ -206,7 +206,7 @@ def _wrapped(line: str) -> str:
 
 
 def _summary(name: str, value: object) -> str:
-    """The first paragraph of a docstring, with a link to the guide."""
+    """Return the first paragraph of a docstring, with a link to the guide."""
     paragraphs = (inspect.getdoc(value) or "").split("\n\n")
     if inspect.isclass(value) and issubclass(value, Refused):
         del paragraphs[0]  # a refusal's first line is its default message, which histories record, so it cannot be reworded
@@ -216,7 +216,7 @@ def _summary(name: str, value: object) -> str:
 
 
 def described(value: object) -> list[str]:
-    """A docstring as Markdown, with a list of the parameters or attributes that it explains."""
+    """Convert a docstring to Markdown, with its parameters or attributes as a list."""
     text = inspect.getdoc(value)
     assert text, f"{value!r} has no docstring"
     lines: list[str] = []
@@ -232,7 +232,7 @@ def described(value: object) -> list[str]:
 
 
 def _members(name: str) -> Iterator[str]:
-    """The rows of a table: one for each public member that the class itself defines, or that is a part of it."""
+    """Yield a table row for each public member that the class defines. For `Command`, this includes `FlowCalls`."""
     value = AUTHOR_NAMES[name]
     kind = value if inspect.isclass(value) else type(value)
     if inspect.isfunction(value):
@@ -257,7 +257,7 @@ def _function(defined: object) -> Callable[..., Any] | None:
 
 
 def _signature(function: Callable[..., Any]) -> str:
-    """Parameters as a caller writes them: without `self`, and without types that only help a type checker."""
+    """Format a signature for callers: without `self`, and without types that only help a type checker."""
     signature = inspect.signature(function)
     shown = []
     keyword_only = False

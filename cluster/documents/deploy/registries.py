@@ -1,4 +1,4 @@
-"""Finds code that runs only while a bundle loads: decorators of what its modules define. They may fill a registry.
+"""Identifies decorators that run only while a bundle loads. Unlike other code, they may fill a module-level registry.
 
 AWARDS = {}
 
@@ -19,9 +19,9 @@ from cluster.documents.source import children, walk
 
 
 def decorators_in(trees: Iterable[ast.Module]) -> Mapping[str, int]:
-    """The functions that decorate what the modules of a bundle and its classes define, and that nothing else uses.
+    """Return the functions that are used only as decorators of module-level and class-level definitions.
 
-    Each with the functions that run then: one for `@award`, and with `@award("x")` also the one that it returns.
+    Each maps to the number of nesting levels that run at load time: 1 for `@award`, and 2 for `@award("x")`.
     """
     uses, decorating, levels = Counter[str](), Counter[str](), dict[str, int]()
     for tree in trees:
@@ -37,7 +37,7 @@ def decorators_in(trees: Iterable[ast.Module]) -> Mapping[str, int]:
 
 
 def run_when_loading(function: ast.FunctionDef, levels: int) -> Iterator[ast.AST]:
-    """The code of a function that runs when it decorates something. levels: those of `decorators_in`, 0 for other functions."""
+    """Yield the nodes of a function that run at decoration time. `levels` is from `decorators_in`, or 0 for other functions."""
     pending = [(child, levels) for child in children(function)] if levels else []
     while pending:
         node, left = pending.pop()
@@ -48,7 +48,7 @@ def run_when_loading(function: ast.FunctionDef, levels: int) -> Iterator[ast.AST
 
 
 def _named(node: ast.AST) -> str:
-    """The last name of `award` or `awards.award`, and one that is imported under another name."""
+    """Return the last component of `award` or `awards.award`, or the original name of an aliased import."""
     match node:
         case ast.Name(id=name) | ast.Attribute(attr=name) | ast.alias(name=name, asname=str()):
             return name

@@ -1,4 +1,4 @@
-"""Tells code that is deployed again from new code."""
+"""Detects when a deployment contains the same code that a space already has."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from cluster.documents.wasm.loading import module_of
 
 
 def as_deployed(bundle: bytes, deployed: bytes | None, load: Callable[[bytes], DocumentProgram] | None = None) -> bytes:
-    """The bundle that a space has already, if the given one has the same files and the same document class; else the given one.
+    """Return the deployed bundle if `bundle` has the same files and document class, otherwise `bundle`.
 
-    So to deploy the same code again changes nothing, also after a release that has new rules for code, and also if the class is
-    named this time: `box.py:Box` after `box.py`. The exception is code that exposes something under its old rules: it gets
-    the new ones. Raises InvalidBundle or TooLarge, and what `load` raises.
+    Redeploying the same code is therefore a no-op, even after a release with a new runtime version, and even if the class is
+    now named explicitly (`box.py:Box` after `box.py`). The exception is code that exposes data under its old runtime version:
+    it gets the new version. Raises InvalidBundle, TooLarge, or any error of `load`.
     """
     if deployed is None:
         return bundle
@@ -32,7 +32,7 @@ def as_deployed(bundle: bytes, deployed: bytes | None, load: Callable[[bytes], D
 
 
 def _contents(bundle: Bundle) -> dict[str, bytes]:
-    """The files as they were before a module was compressed. Another release may have done that with other bytes."""
+    """Return the files with the WebAssembly module decompressed, because releases may compress it differently."""
     files = dict(bundle.files)
     if bundle.manifest:
         path, module = module_of(bundle)
@@ -41,6 +41,6 @@ def _contents(bundle: Bundle) -> dict[str, bytes]:
 
 
 def _document_class(program: DocumentProgram) -> tuple[str, str]:
-    """The module and name of the class that the entry of a program's bundle stands for."""
+    """Return the module and name of a program's document class."""
     cls = program.declaration.cls
     return cls.__module__.partition(".")[2], cls.__name__

@@ -1,10 +1,10 @@
-"""Whether what documents send to other spaces fits the code there.
+"""Checks the messages that documents send to other spaces against the handlers there.
 
-The two are deployed at different times. The other document does not take a message that does not fit, and the sender hears only
-that it was not delivered. So `moot space deploy --check` names it.
+Spaces are deployed independently. The target rejects an incompatible message, and the sender learns only that it was not
+delivered, so `moot space deploy --check` reports such messages.
 
-The sender's own code has the class that it names, as in `ctx.send(Journal.note, ...)`. Handlers that a variable names are not
-found.
+The sender's bundle contains the class that it names, as in `ctx.send(Journal.note, ...)`. Handlers that are passed in a
+variable are not detected.
 """
 
 from __future__ import annotations
@@ -28,7 +28,11 @@ from cluster.errors import InvalidName
 
 @dataclass(frozen=True, slots=True)
 class BrokenMessage:
-    """A message that is not taken. space: who sends it. message: `space.handler` of the target."""
+    """A message between spaces that the target's code would reject.
+
+    space: the sending space.
+    message: the target, as `space.handler`.
+    """
 
     space: str
     message: str
@@ -36,17 +40,17 @@ class BrokenMessage:
 
 
 def may_send(bundle: bytes) -> bool:
-    """Whether code may send something. Most code need not be compiled to know that it does not."""
+    """Whether a bundle may send messages. This cheap test avoids compiling most bundles."""
     return b".send(" in bundle
 
 
 def targets_of(space: str, program: Program) -> set[str]:
-    """The spaces to which documents of this code send something."""
+    """Return the spaces that this program's documents send messages to."""
     return {target for target, _, _ in _sent(space, program)}
 
 
 def broken_messages(space: str, programs: Mapping[str, Program]) -> list[BrokenMessage]:
-    """What a space sends, and what others send to it, that is not taken with this code. programs: the code of each space."""
+    """Return the messages from and to a space that would be rejected. `programs` has the code of each space."""
     found: dict[BrokenMessage, None] = {}
     for name, program in programs.items():
         for target, message, count in _sent(name, program):
@@ -56,23 +60,23 @@ def broken_messages(space: str, programs: Mapping[str, Program]) -> list[BrokenM
 
 
 def _misfit(space: str, target: str, message: Message, count: int, program: Program | None) -> str:
-    """Why a message is not taken; empty if it is. count: how many arguments it has."""
+    """Explain why a message with `count` arguments would be rejected. Returns "" if it is compatible."""
     if not isinstance(program, DocumentProgram):
-        return f"no space {target} is deployed yet"
+        return f"space {target} is not deployed yet"
     channel = program.declaration.channels.get(message.name)
     if channel is None:
         return f"{target} has no message {message.name}"
     taken = {parameter.name: parameter for parameter in channel.parameters}
     for parameter in message.parameters[:count]:
         if parameter.name not in taken:
-            return f"{target} takes no {parameter.name}"
+            return f"{target} has no parameter {parameter.name}"
         if why := unreadable(parameter.type, taken.pop(parameter.name).type, wire=True, texts=texts_of_message(space, target)):
             return f"{parameter.name}: {why}"
-    return next((f"{target} needs {name}" for name, parameter in taken.items() if parameter.required), "")
+    return next((f"{target} requires {name}" for name, parameter in taken.items() if parameter.required), "")
 
 
 def _sent(space: str, program: Program) -> Iterator[tuple[str, Message, int]]:
-    """Each message that the code names where it sends it: the space of its target, and how many arguments it has."""
+    """Yield (target space, message, argument count) for each `ctx.send` that names its handler directly."""
     if not isinstance(program, DocumentProgram):
         return
     cls, sources = program.declaration.cls, program.sources
@@ -81,13 +85,13 @@ def _sent(space: str, program: Program) -> Iterator[tuple[str, Message, int]]:
     used = reached(names_used(tree for _, tree in sources), own, others)
     for module, tree in sources:
         for call in _calls(part for part in tree.body if getattr(part, "name", "") in used):
-            with suppress(TypeError, ValueError, InvalidName):  # it is no message, or fails where it is sent
+            with suppress(TypeError, ValueError, InvalidName):  # not a message, or one that fails at the sender
                 message = message_of(_named(call.args[0], module))
                 yield message.space_for(cls) or space, message, len(call.args) - 2
 
 
 def _calls(parts: Iterable[ast.stmt]) -> Iterator[ast.Call]:
-    """Every `ctx.send(handler, key, ...)` whose arguments can be counted."""
+    """Yield every `ctx.send(handler, key, ...)` call with a statically known number of arguments."""
     for node in (node for part in parts for node in walk(part)):
         match node:
             case ast.Call(func=ast.Attribute(attr="send"), args=[_, _, *rest]):
@@ -96,7 +100,7 @@ def _calls(parts: Iterable[ast.stmt]) -> Iterator[ast.Call]:
 
 
 def _named(node: ast.expr, module: ModuleType) -> Any:
-    """What a name means in a module, such as `Journal.note`; None if that is known only when the code runs."""
+    """Resolve a name such as `Journal.note` in a module. Returns None if it is known only at run time."""
     if isinstance(node, ast.Attribute):
         return getattr(_named(node.value, module), node.attr, None)
     return vars(module).get(node.id) if isinstance(node, ast.Name) else None

@@ -1,10 +1,10 @@
-"""Finds flows that expect to see changes which another flow makes to its own copy of an argument.
+"""Detects flows that expect to see the changes that another flow makes to its own copy of an argument.
 
-After its first await, a flow has a copy of a mutable argument if `ctx.start` has started it, or if several branches of a
-`ctx.all` or `ctx.first` get the same object (see handlers/shared_values.py). Here the author learns it at deployment.
+After its first await, a flow works on a copy of a mutable argument if it was started by `ctx.start`, or if several branches of
+`ctx.all` or `ctx.first` receive the same object (see handlers/shared_values.py). This check reports that at deployment.
 
-Invariant: a flow is refused only if the source shows all of this: the argument is a new list, dictionary or set that is not
-stored; the called flow changes it after an await; and the caller reads it after an await.
+Invariant: a flow is rejected only if the source shows that the argument is a new list, dict or set that is not stored, that the
+callee mutates it after an await, and that the caller reads it after an await.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _Flows = Mapping[str, ast.AsyncFunctionDef]
 
 
 def shared_arguments(tree: ast.Module, path: str) -> Iterator[Finding]:
-    """The findings in a module whose flows are not rewritten yet."""
+    """Yield the findings for a module whose flows have not been rewritten yet."""
     for cls in classes_in([tree]):
         flows = {part.name: part for part in cls.body if isinstance(part, ast.AsyncFunctionDef)}
         for caller in flows.values():
@@ -36,19 +36,19 @@ def shared_arguments(tree: ast.Module, path: str) -> Iterator[Finding]:
 
 
 def _copies_changed(call: ast.Call, flows: _Flows) -> Iterator[tuple[str, str, str]]:
-    """The flows that a call begins and that change a copy of a variable: the flow, the variable, and why it is a copy."""
+    """Yield (flow, variable, why it is a copy) for each flow that a call starts and that mutates a copy of a variable."""
     match call:
         case ast.Call(ast.Attribute(ast.Name("ctx"), "start"), [ast.Attribute(ast.Name("self"), flow), *args]) if flow in flows:
-            yield from ((flow, name, "`ctx.start` has started it") for name in _changed(flows[flow], args))
+            yield from ((flow, name, "it was started by `ctx.start`") for name in _changed(flows[flow], args))
         case ast.Call(ast.Attribute(ast.Name("ctx"), "all" | "first")):
             branches = list(_branches(call.args, flows))
             times = Counter(name for _, args in branches for name in {each.id for each in args if isinstance(each, ast.Name)})
             for flow, args in branches:
-                yield from ((flow, name, "several flows get it") for name in _changed(flows[flow], args) if times[name] > 1)
+                yield from ((flow, name, "several flows receive it") for name in _changed(flows[flow], args) if times[name] > 1)
 
 
 def _branches(waits: Sequence[ast.expr], flows: _Flows) -> Iterator[tuple[str, list[ast.expr]]]:
-    """The flows among things to wait for, with their arguments after `ctx`. A comprehension counts twice."""
+    """Yield the flows among the awaitables, with their arguments after `ctx`. A comprehension counts twice."""
     for wait in waits:
         match wait:
             case ast.Call(ast.Attribute(ast.Name("self"), flow), args) if flow in flows:
@@ -60,7 +60,7 @@ def _branches(waits: Sequence[ast.expr], flows: _Flows) -> Iterator[tuple[str, l
 
 
 def _changed(flow: ast.AsyncFunctionDef, args: Sequence[ast.expr]) -> Iterator[str]:
-    """The variables among the arguments whose parameters a flow changes after its first await."""
+    """Yield the argument variables that a flow mutates after its first await."""
     nodes = walk(flow)
     first = min((node.lineno for node in nodes if isinstance(node, ast.Await)), default=None)
     if first is None or any(isinstance(each, ast.Starred) for each in args):
@@ -79,7 +79,7 @@ def _changed(flow: ast.AsyncFunctionDef, args: Sequence[ast.expr]) -> Iterator[s
 
 
 def _is_local(name: str, call: ast.Call, nodes: Sequence[ast.AST]) -> bool:
-    """Whether a variable only ever names a new container, and is not assigned to anything before a call."""
+    """Whether a variable is only ever bound to a new container, and is not aliased before the call."""
     made = 0
     for node in nodes:
         match node:
@@ -91,7 +91,7 @@ def _is_local(name: str, call: ast.Call, nodes: Sequence[ast.AST]) -> bool:
 
 
 def _is_read_after(name: str, call: ast.Call, nodes: Sequence[ast.AST]) -> bool:
-    """Whether the caller reads a variable after the await of a call or a later one, before it assigns it again."""
+    """Whether the caller reads a variable after the call's await or a later one, before reassigning it."""
     awaits = [node.end_lineno or 0 for node in nodes if isinstance(node, ast.Await) and (node.end_lineno or 0) >= call.lineno]
     uses = sorted(
         (node.lineno, isinstance(node.ctx, ast.Store)) for node in nodes if isinstance(node, ast.Name) and node.id == name

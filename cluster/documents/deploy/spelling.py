@@ -1,6 +1,7 @@
-"""Findings as an author in TypeScript spells them. The checks are those of all documents, and speak of Python.
+"""Translates findings into TypeScript terms. The checks are shared by all documents and use Python's terms.
 
-Their texts cannot be made in TypeScript from the start: those of types and upgrades are also in the outcomes of commands.
+The messages cannot be generated in TypeScript terms directly, because those about types and upgrades also appear in the
+outcomes of commands.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _ADVICE: Final = (
     (r"an @on\.construct handler", "a construct() that sets it"),
     (r"give it a default", "give it a .default()"),
     (r"use tuple\[T, \.\.\.\] instead of a list, or a Table", "use a list or a table"),
-    (r"\bchannel (?=\w+ is gone)", "message "),
+    (r"\bchannel (?=\w+ was removed)", "message "),
     (r"\bforce=True", "{ force: true }"),
 )
 _TYPES: Final = {
@@ -39,11 +40,14 @@ _TYPES: Final = {
 _NAME: Final = re.compile(rf"""(?<![\w.'"])({"|".join(_TYPES)})\b(?!\.\w)""")
 _INNERMOST: Final = re.compile(r"(\w+)\[([^\[\]]*)\]")
 _DECLARED: Final = re.compile(r'"document"\s*:\s*"(\w+)"|"(\w+)"\s*:')
-"""In a manifest, the name of the document is a value. Those of its records, fields, handlers and arguments are keys."""
+"""Matches the author's names in a manifest.
+
+The document's name is a value; records, fields, handlers and arguments are keys.
+"""
 
 
 def spelt(finding: Finding, manifests: str) -> Finding:
-    """A finding in the language of its file. manifests: the text of those that it is about, with the author's own names."""
+    """Translate a finding into the language of its file. `manifests` is the text that contains the author's own names."""
     if not finding.file.endswith(_TYPESCRIPT):
         return finding
     own = {document or member for document, member in _DECLARED.findall(manifests)}
@@ -52,7 +56,7 @@ def spelt(finding: Finding, manifests: str) -> Finding:
 
 
 def spelt_for(file: str, text: str, own: Container[str] = ()) -> str:
-    """A text about the code in a file, in the language of that file. own: names that stay, unless they take types."""
+    """Translate a message into the language of `file`. Names in `own` are kept, unless they are followed by type arguments."""
     if not file.endswith(_TYPESCRIPT):
         return text
     for python, typescript in _ADVICE:

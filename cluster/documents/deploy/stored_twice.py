@@ -1,9 +1,9 @@
-"""Finds handlers that leave one object of the state in two places, where the source says so: `self.best = self.players[name]`.
+"""Statically detects handlers that leave one object in two places of the state: `self.best = self.players[name]`.
 
-A command that does this fails when it ends (see state/places.py). Here the author learns it when the code is deployed.
+Such a command would fail when it ends (see state/places.py). This check reports the error at deployment instead.
 
-Invariant: a handler is refused only if nothing in it can take the object out of one of the places again. So fields that it
-changes in another way, also in methods that it calls, keep it from being refused.
+Invariant: a handler is rejected only if nothing in it can remove the object from either place. Any other change to these
+fields, even in a method that the handler calls, suppresses the finding.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from cluster.documents.state.record import RecordType
 from cluster.documents.state.table import TableType
 
 _STORING: Final = {"append": 0, "put": 0, "insert": 1}
-"""Methods that store an argument, and which."""
+"""Methods that store an argument, with that argument's index."""
 _NAMING: Final = (ast.NamedExpr, ast.AnnAssign, ast.IfExp, ast.Tuple, ast.List, ast.Dict)
-"""What gives a field, or one of several, to something that may change it."""
+"""Nodes that may alias a field, through which it could then be mutated."""
 _Part = Literal["whole", "item", "looped"]
-"""What of a field is meant: its whole value, something in it, or all that a loop over it gives."""
+"""The part of a field that an expression refers to: its whole value, one item, or everything that iterating over it yields."""
 
 
 class StoredAgain(NamedTuple):
-    """A line that stores in one field what another has, or a part of that.
+    """A source line that stores the value of one field, or a part of it, in another field.
 
-    made: the name of what is called with it, if its result is what is stored.
+    made: the name of the callable that receives the value, if the call's result is what is stored.
     """
 
     line: int
@@ -45,10 +45,10 @@ class StoredAgain(NamedTuple):
 
 
 def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef]) -> Iterator[StoredAgain]:
-    """The lines of a handler that store something again. What they store may be a value, and the names may be of no fields.
-    Nothing for a function that is no handler.
+    """Yield the candidate lines of a handler that store a value twice. Yields nothing for other functions.
 
-    methods: what `self.tidy()` may call, by names that the bundle has once.
+    The caller must still rule out immutable values and attributes that are not fields.
+    methods: the methods that a call such as `self.tidy()` can resolve to, which are those with a unique name in the bundle.
     """
     if not any(ast.unparse(one).startswith("on.") for one in handler.decorator_list):
         return
@@ -64,7 +64,7 @@ def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef
 
 
 def _stored_from(nodes: list[ast.AST]) -> Iterator[StoredAgain]:
-    """The lines that store in one field what another has, whatever else happens to the two."""
+    """Yield the lines that store one field's value in another, regardless of other changes to either field."""
     held = _held(nodes)
     for node in nodes:
         for target, value in stores(node):
@@ -79,7 +79,10 @@ def _stored_from(nodes: list[ast.AST]) -> Iterator[StoredAgain]:
 def stored_twice(
     path: str, found: Iterable[StoredAgain], fields: Mapping[str, FieldSpec], records: Iterable[type[Record]]
 ) -> Iterator[Finding]:
-    """Findings about those lines of a file that store an object which may change. records: those of the bundle."""
+    """Yield findings for the candidate lines of a file that store a mutable object.
+
+    `records` has the bundle's record classes.
+    """
     keeping = {
         record.__name__ for record in records if record.__init__ is Record.__init__ and not hasattr(record, "__post_init__")
     }
@@ -89,16 +92,16 @@ def stored_twice(
             gives_keys = each.part == "looped" and isinstance(whole, DictType)
             kind = whole if each.part == "whole" else None if gives_keys else item_of(whole)
             if kind is not None and _may_change(kind):
-                reason = f"this leaves one object in {each.source} and in {each.target}, which would be two after the handler"
+                reason = f"one object is stored in both {each.source} and {each.target}, but the state cannot contain aliases"
                 instead = "keep its key or position in one of them, or store a copy: copy.deepcopy(...)"
                 yield Finding(path, each.line, "stored-twice", reason, instead)
 
 
 def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -> list[ast.AST] | None:
-    """These nodes and those of all methods that they call. None if other code of the author may get the document."""
+    """Return these nodes and those of all methods that they call, or None if `self` may escape to other code."""
     found, called = list(nodes), set[str]()
     read = {id(node.value) for node in found if isinstance(node, ast.Attribute)}
-    for node in found:  # it grows meanwhile
+    for node in found:  # the list grows during iteration
         if isinstance(node, ast.FunctionDef | ast.Lambda):
             return None
         if isinstance(node, ast.Name) and node.id in ("self", "super") and id(node) not in read:
@@ -109,17 +112,17 @@ def _with_called(nodes: list[ast.AST], methods: Mapping[str, ast.FunctionDef]) -
             called.add(node.attr)
             more = [inner for statement in methods[node.attr].body for inner in walk(statement)]
             if any(isinstance(inner, ast.Return) and inner.value is not None and is_of_self(inner.value) for inner in more):
-                return None  # whoever calls it may change the field
+                return None  # the caller may mutate the returned field
             read |= {id(inner.value) for inner in more if isinstance(inner, ast.Attribute)}
             found += more
     return found
 
 
 def _reads(node: ast.Attribute, above: dict[int, ast.AST]) -> bool:
-    """Whether nothing is put into a field or taken out of it at this place."""
+    """Whether this use of a field neither adds nor removes anything."""
     parent = above.get(id(node))
     if isinstance(parent, _NAMING) or (isinstance(parent, ast.Assign) and isinstance(parent.targets[0], ast.Name)):
-        return False  # it may be changed under another name
+        return False  # it may be mutated through an alias
     if isinstance(parent, ast.Attribute):
         return parent.attr not in CHANGING and parent.attr not in _STORING
     if isinstance(parent, ast.Call):
@@ -129,7 +132,7 @@ def _reads(node: ast.Attribute, above: dict[int, ast.AST]) -> bool:
 
 
 def stores(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
-    """The field that a statement stores something in, and what."""
+    """Yield the field that a statement stores into, and the stored expression."""
     if isinstance(node, ast.Assign) and len(node.targets) == 1:
         target = node.targets[0]
         owner = target.value if isinstance(target, ast.Subscript) else target
@@ -143,7 +146,7 @@ def stores(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
 
 
 def _held(nodes: list[ast.AST]) -> dict[str, tuple[str, _Part]]:
-    """Variables that stand for one object of the state, with its field."""
+    """Return the variables that refer to exactly one object in the state, each with its field."""
     bound = Counter(node.id for node in nodes if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load))
     found: dict[str, tuple[str, _Part]] = {}
     for node in nodes:
@@ -155,14 +158,14 @@ def _held(nodes: list[ast.AST]) -> dict[str, tuple[str, _Part]]:
 
 
 def _origin(value: ast.expr) -> tuple[str, _Part] | None:
-    """The field that an expression names, and what of it."""
+    """Return the field that an expression refers to, and which part of it."""
     if isinstance(value, ast.Subscript) and not isinstance(value.slice, ast.Slice) and is_of_self(value.value):
         return value.value.attr, "item"
     return (value.attr, "whole") if is_of_self(value) else None
 
 
 def _items_of(value: ast.expr) -> tuple[str, _Part] | None:
-    """The field whose items a new list has: `list(self.moves)`, `self.moves[:]`, `[*self.moves]`."""
+    """Return the field that an expression shallowly copies: `list(self.moves)`, `self.moves[:]`, `[*self.moves]`."""
     part: _Part = "looped"
     match value:
         case ast.Call(ast.Name("list" | "sorted"), [field, *_]) | ast.List([ast.Starred(field)]):
@@ -175,7 +178,7 @@ def _items_of(value: ast.expr) -> tuple[str, _Part] | None:
 
 
 def item_of(kind: StateType) -> StateType | None:
-    """The type of what a container has; None for other types."""
+    """Return the item type of a container, or None for other types."""
     if isinstance(kind, ListType):
         return kind.item
     return kind.value if isinstance(kind, DictType) else kind.row if isinstance(kind, TableType) else None

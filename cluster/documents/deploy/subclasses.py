@@ -1,7 +1,7 @@
-"""Finds where code puts a record into a field of one of its base classes: `self.shapes.append(Circle(1, 2))`.
+"""Detects code that stores a record in a field declared with its base class: `self.shapes.append(Circle(1, 2))`.
 
-What is stored has the fields of the declared class, so the command would fail. Here the author learns it when the code is
-deployed, if the source says what is stored.
+A field stores only instances of exactly its declared class, so the command would fail. This check reports the error at
+deployment if the source shows which class is stored.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from cluster.documents.state.record import RecordType
 
 
 class StoredNew(NamedTuple):
-    """A line that stores in a field what a call of this name returns."""
+    """A source line that stores the result of calling `called` in the field `target`."""
 
     line: int
     called: str
@@ -26,7 +26,7 @@ class StoredNew(NamedTuple):
 
 
 def stored_new(function: ast.FunctionDef) -> Iterator[StoredNew]:
-    """The lines of a function that store what a call returns."""
+    """Yield the lines of a function that store the result of a call in a field."""
     for node in walk(function):
         for target, value in stores(node):
             for each in value.elts if isinstance(value, ast.List | ast.Tuple) else (value,):
@@ -37,8 +37,9 @@ def stored_new(function: ast.FunctionDef) -> Iterator[StoredNew]:
 def stored_subclasses(
     path: str, found: Iterable[StoredNew], fields: Mapping[str, FieldSpec], names: Mapping[str, object]
 ) -> Iterator[Finding]:
-    """Findings about those lines of a file that store a record in a field of a class from which it derives. names: those of
-    its module.
+    """Yield findings for the lines of a file that store a record in a field of its base class.
+
+    `names` is the module's scope.
     """
     for each in found:
         made = names.get(each.called)
@@ -47,6 +48,6 @@ def stored_subclasses(
             kind = (item_of(kind) or kind).without_none
             if isinstance(kind, RecordType) and kind.record in made.__mro__[1:]:
                 new, held = each.called, kind.name
-                reason = f"{each.target} holds {held}, and {new} derives from it: a field holds no subclasses"
-                instead = f"put what {new} has into {held}, with an Enum that tells the kinds, or keep a field for each class"
+                reason = f"{each.target} is declared to hold {held} and cannot store its subclass {new}"
+                instead = f"move the fields of {new} into {held} with an Enum for the kind, or use one field per class"
                 yield Finding(path, each.line, "subclass", reason, instead)

@@ -1,13 +1,14 @@
-"""Finds changes of records that are in no state yet: `stroke.width = 3`, and then `self.strokes.append(stroke)`.
+"""An escape analysis that identifies mutations of records that are not yet part of the state.
 
-They show in no other place of the state, so they do not count as changes of it (see immutable_records.py).
+An example is `stroke.width = 3` followed by `self.strokes.append(stroke)`. Such a mutation cannot be observed through an alias
+in the state, so immutable_records.py ignores it.
 
-A record is new if it is a parameter of a handler, which was read from a message, or if the function has just made it. It is new
-until something may store it. Each part of it has a path: the attributes that lead there, and `[]` for an item. Whatever gets
-hold of a part may store it with all that is below. What is put into a place may be old, with all that is below, and so may be
-what a function has made a record of.
+A record is new if it is a handler parameter that was decoded from a message, or if the function just constructed it. It stays
+new until it may have been stored. Each part of it has a path of attribute names, with `[]` for an item. A part that escapes may
+be stored, together with everything below it. A value that is assigned to a part may already be in the state, as may the
+arguments from which a record was constructed.
 
-Invariant: what is changed at a place that is found here is in no state, whatever the code does.
+Invariant: a mutation that this module identifies never affects the state.
 """
 
 from __future__ import annotations
@@ -27,25 +28,28 @@ _ITEM: Final = ("[]",)
 _HANDLERS: Final = frozenset({"on.message", "on.alarm", "on.construct", "on.answer"})
 _COPYING: Final = frozenset({"copy", "copy.copy", "deepcopy", "copy.deepcopy", "replace", "dataclasses.replace"})
 _LATER: Final = (ast.FunctionDef, ast.Lambda, ast.GeneratorExp)
-"""Code that may run later than it is written."""
+"""Nodes whose execution may be deferred."""
 _LOOKING: Final = (ast.If, ast.While, ast.Compare, ast.UnaryOp)
-"""What only looks at a value."""
+"""Nodes that only inspect a value."""
 _DISPLAYS: Final = (ast.Constant, ast.JoinedStr, ast.List, ast.ListComp, ast.Dict, ast.DictComp)
-"""Expressions that give a new value. What is in it may be old."""
+"""Expressions that create a new value, whose items may already be in the state."""
 
 
 _VALUES: Final = frozenset(
     {"Enum", "StrEnum", "IntEnum", "Flag", "IntFlag", "NamedTuple", "Struct", "Protocol", "Generic", "ABC", "object"}
     | {"Document", "Aggregate", "Refused", "Exception"}
 )
-"""Bases of classes whose objects are no records."""
+"""Base classes whose instances are not records."""
 
 
 class Known(NamedTuple):
-    """What a bundle says elsewhere.
+    """Bundle-wide facts that the escape analysis of a single function needs.
 
-    functions: their names. telling: methods of records, and properties that may return the record itself.
-    mentioned: attributes, and texts, which may name one. makers: what returns a new record. enums: classes of constants.
+    functions: the names of all functions.
+    telling: the record methods and properties through which `self` may escape.
+    mentioned: all attribute names, and all string literals, since those may name an attribute.
+    makers: the callables that return a new record.
+    enums: the Enum classes.
     """
 
     functions: frozenset[str]
@@ -56,7 +60,7 @@ class Known(NamedTuple):
 
 
 def known_of(nodes: Iterable[ast.AST]) -> Known:
-    """What all nodes of a bundle say."""
+    """Collect the facts from all nodes of a bundle."""
     functions, mentioned, assigned = set(), set(), set()
     classes: dict[str, ast.ClassDef] = {}
     for node in nodes:
@@ -94,9 +98,11 @@ def _tells_self(function: ast.FunctionDef) -> bool:
 
 
 class _Part(NamedTuple):
-    """What a variable stands for between two places of a function: a part of a new record.
+    """The part of a new record that a variable refers to, between two source positions of a function.
 
-    record: the variable that stands for the whole. since: from where on that is new. read: whether it came in a message.
+    record: the variable that refers to the entire record.
+    since: the position from which the record is new.
+    read: whether the record was decoded from a message.
     """
 
     record: str
@@ -108,7 +114,7 @@ class _Part(NamedTuple):
 
 
 def changes_before_storing(function: ast.FunctionDef, known: Known) -> set[int]:
-    """The ids of attributes that a function changes, or whose lists and dictionaries it does, while their record is new."""
+    """Return the IDs of the attribute nodes that a function assigns or mutates while their record is still new."""
     nodes = walk(function)
     new = [*_read_from_message(function, known), *_made(nodes, known)]
     if not new:
@@ -141,14 +147,14 @@ def _made(nodes: list[ast.AST], known: Known) -> Iterator[_Part]:
 
 
 def _named(node: ast.expr) -> str:
-    """The text of a name with at most one dot."""
+    """Return the text of a name with at most one dot, or an empty string."""
     if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
         return f"{node.value.id}.{node.attr}"
     return node.id if isinstance(node, ast.Name) else ""
 
 
 class _Uses:
-    """What a function does with new records."""
+    """The escape analysis of one function: where its new records are mutated, and where they may escape."""
 
     def __init__(self, nodes: list[ast.AST], parts: dict[str, _Part], bound: Counter[str], known: Known) -> None:
         self._known = known
@@ -157,7 +163,7 @@ class _Uses:
         self._loops: set[int] = set()
         self._changes: list[tuple[ast.Attribute, _Part, _Path]] = []
         self._held: dict[tuple[str, _Path], _Position] = {}
-        """Where something first gets hold of a part of a record, or is put there."""
+        """For each part of a record, the first position at which it escapes or is assigned."""
         names = [node for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)]
         for node in nodes:  # outer loops come first
             if isinstance(node, ast.For) and isinstance(node.target, ast.Name) and bound[node.target.id] == 1:
@@ -167,7 +173,7 @@ class _Uses:
                 self._follow(name, parts[name.id])
 
     def _enter(self, loop: ast.For, variable: str) -> None:
-        """Note what the variable of a loop over a part stands for."""
+        """Record which part the variable of a loop refers to."""
         node: ast.expr = loop.iter
         path: _Path = _ITEM
         while isinstance(node, ast.Attribute) and node.attr not in self._known.telling:
@@ -180,7 +186,7 @@ class _Uses:
             self._parts[variable] = _Part(part.record, part.path + path, part.since, *body, part.read)
 
     def _follow(self, name: ast.Name, part: _Part) -> None:
-        """Note what becomes of a part where a variable is named."""
+        """Record whether one use of a variable mutates a part or lets it escape."""
         node: ast.AST = name
         path = part.path
         while True:
@@ -211,7 +217,7 @@ class _Uses:
         return None
 
     def _put(self, target: ast.Attribute | ast.Subscript, name: ast.Name, part: _Part, path: _Path) -> None:
-        """Note that something is put into a place. `+=` changes the list that is there, and a number it replaces."""
+        """Record an assignment to a part. `+=` mutates a list in place but replaces a number."""
         statement = self._above[id(target)]
         changed = path[:-1]
         if isinstance(statement, ast.AugAssign):
@@ -233,7 +239,7 @@ class _Uses:
         return {id(node) for node, part, path in self._changes if self._is_new(node, part, path)}
 
     def _is_new(self, node: ast.AST, part: _Part, path: _Path) -> bool:
-        """Whether nothing may have stored, before the change, what is changed at a path."""
+        """Whether the value at `path` cannot have been stored before this mutation."""
         if not part.begin <= _begin(node) < part.end or (path and not part.read):
             return False
         until: _Position | None = None
@@ -245,15 +251,15 @@ class _Uses:
             if isinstance(above, ast.stmt) and until is None:
                 until = _end(above)
             if isinstance(above, ast.For | ast.While) and _begin(above) >= part.since:
-                until = _end(above)  # what is below may have been before
+                until = _end(above)  # later lines may have run in an earlier iteration
             above = further
-        assert until is not None, "everything is in a statement"
+        assert until is not None, "every expression is inside a statement"
         places = [self._held.get((part.record, path[:length])) for length in range(len(path) + 1)]
         return not any(place is not None and place < until for place in places)
 
 
 def _bound(node: ast.AST) -> Iterator[str]:
-    """The names that a node binds."""
+    """Yield the names that a node binds."""
     if isinstance(node, ast.Name):
         if not isinstance(node.ctx, ast.Load):
             yield node.id

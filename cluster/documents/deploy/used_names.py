@@ -1,8 +1,9 @@
-"""Which refusals and events belong to a document class, if its bundle has several: those that its code reaches by their names.
-And which handlers of answers are for workers.
+"""Name-based reachability analysis of a bundle.
 
-Names are followed from class to function to class, whatever module has them. So an equal name elsewhere may add something, and
-nothing that the class uses is left out.
+It determines which refusals and events belong to each document class, and which answer handlers are meant for workers.
+
+Names are followed through classes and functions regardless of their module. The result is conservative: an identical name
+elsewhere may add something, but nothing that the class uses is missed.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _WORD = re.compile(r"[^\W\d]\w*")
 
 
 def names_used(trees: Iterable[ast.Module]) -> dict[str, set[str]]:
-    """For each name at the top of a module, the names that its definition uses."""
+    """Map each top-level name to the names that its definition uses."""
     uses: defaultdict[str, set[str]] = defaultdict(set)
     for tree in trees:
         for node in tree.body:
@@ -29,7 +30,7 @@ def names_used(trees: Iterable[ast.Module]) -> dict[str, set[str]]:
 
 
 def reached(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: Set[str] = frozenset()) -> set[str]:
-    """Everything that these names use, directly or through others. beyond: names that are not followed."""
+    """Return everything that these names use, directly or transitively. Names in `beyond` are not followed."""
     found: set[str] = set()
     pending = set(names)
     while pending:
@@ -40,7 +41,7 @@ def reached(uses: Mapping[str, Set[str]], names: Iterable[str], beyond: Set[str]
 
 
 def only_after_sends(trees: Iterable[ast.Module]) -> frozenset[str]:
-    """Handlers that are named as the `then=` of a `ctx.send` and nowhere else: no worker is ever asked for what they take."""
+    """Return the handlers that appear only as the `then=` of a `ctx.send`. Workers never answer them."""
     named, after_sends = Counter[str](), Counter[str]()
     for tree in trees:
         for node in walk(tree):

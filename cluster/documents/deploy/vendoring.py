@@ -1,13 +1,13 @@
-"""Copies the dependencies of a bundle into it: pure-Python modules of installed distributions.
+"""Vendors a bundle's dependencies: copies pure-Python modules from installed distributions into it.
 
     [tool.moot]
     vendor = ["more-itertools==10.5.0", "shapes"]
 
-This is in the pyproject.toml of the package, or beside the package. The modules of these distributions that the author's
-code imports, and the modules that those import, become part of the bundle. They are hashed, checked and counted like the
-author's own code. `vendored.json` in the bundle has their versions. A cluster never looks for a dependency anywhere.
+The setting belongs in a pyproject.toml inside or next to the package. The modules of these distributions that the author's code
+imports, directly or transitively, become part of the bundle. They are hashed, checked and metered like the author's own code.
+The bundle's `vendored.json` records their versions. A cluster never resolves dependencies itself.
 
-Invariant: the same installed files give the same bundle. No code of a distribution runs here.
+Invariant: the same installed files yield the same bundle. No code of a distribution is executed here.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _COMPILED: Final = (".so", ".pyd", ".dll", ".dylib")
 
 
 def requirements(package: Path) -> list[str]:
-    """The names under [tool.moot] vendor, from the pyproject.toml in the package or beside it. Raises InvalidBundle."""
+    """Return `[tool.moot] vendor` from the pyproject.toml inside or next to the package. Raises InvalidBundle."""
     for file in (package / "pyproject.toml", package.parent / "pyproject.toml"):
         if file.is_file():
             try:
@@ -38,17 +38,15 @@ def requirements(package: Path) -> list[str]:
             except (tomllib.TOMLDecodeError, UnicodeDecodeError, AttributeError) as error:
                 raise InvalidBundle(f"{file} cannot be read: {error}") from None
             if not isinstance(named, list) or not all(isinstance(one, str) for one in named):
-                raise InvalidBundle(f"{file}: [tool.moot] vendor is a list of names like 'shapes' or 'shapes==1.2'")
+                raise InvalidBundle(f"{file}: [tool.moot] vendor must be a list of names like 'shapes' or 'shapes==1.2'")
             return named
     return []
 
 
 def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The files to add to a bundle whose own Python files are `own`, by path: the modules that it imports, and the file of
-    versions.
+    """Return the files to add to a bundle that has the files `own`, by path: the imported modules and `vendored.json`.
 
-    Raises InvalidBundle for a distribution that is not installed, has another version than the one named, or is not pure
-    Python.
+    Raises InvalidBundle if a distribution is not installed, has a different version than required, or is not pure Python.
     """
     pins: dict[str, str] = {}
     available: dict[str, tuple[str, bytes]] = {}
@@ -57,7 +55,7 @@ def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]
         pins[name] = version
         for module, path, content in files:
             if path in own:
-                raise InvalidBundle(f"{path} is in the package and in {name}: rename the package's own")
+                raise InvalidBundle(f"{path} exists in both the package and {name}: rename the package's file")
             available[module] = (path, content)
     if not pins:
         return {}
@@ -81,19 +79,19 @@ def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]
 
 
 def _distribution(requirement: str) -> tuple[str, str, list[tuple[str, str, bytes]]]:
-    """Name, version, and (module, path, content) of every Python file of an installed distribution."""
+    """Return an installed distribution's name, its version, and (module, path, content) for each Python file."""
     match = _REQUIREMENT.match(requirement.strip())
     if match is None:
-        raise InvalidBundle(f"[tool.moot] vendor: {requirement!r} is no name like 'shapes' or 'shapes==1.2'")
+        raise InvalidBundle(f"[tool.moot] vendor: {requirement!r} is not a requirement like 'shapes' or 'shapes==1.2'")
     name, wanted = match.groups()
-    from importlib import metadata  # nodes never need it, and it takes a twentieth of their start
+    from importlib import metadata  # nodes never need it, and it would add 5% to their startup time
 
     try:
         distribution = metadata.distribution(name)
     except metadata.PackageNotFoundError:
         raise InvalidBundle(f"[tool.moot] vendor: {name} is not installed here; install it where you deploy from") from None
     if wanted is not None and distribution.version != wanted:
-        raise InvalidBundle(f"[tool.moot] vendor: {name} {distribution.version} is installed, and {wanted} is named")
+        raise InvalidBundle(f"[tool.moot] vendor: {name} {distribution.version} is installed, but {wanted} is required")
     found = []
     for file in distribution.files or []:
         path = file.as_posix()
@@ -107,11 +105,11 @@ def _distribution(requirement: str) -> tuple[str, str, list[tuple[str, str, byte
 
 
 def imported(source: bytes, module: str, *, package: bool) -> Iterable[str]:
-    """The modules that a source may import. A name that it takes from a module may be a module as well."""
+    """Yield the modules that a source file may import. A name imported from a module may itself be a module."""
     try:
         tree = parsed(source)
     except (SyntaxError, ValueError):
-        return  # refused with its place when the bundle is checked
+        return  # the bundle check reports the error with its location
     for node in walk(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
@@ -126,6 +124,6 @@ def imported(source: bytes, module: str, *, package: bool) -> Iterable[str]:
 
 
 def module_name(path: str) -> str:
-    """The name by which a bundle's module is imported: `shop/profiles.py` is `shop.profiles`."""
+    """Return the import name of a bundle's module: `shop.profiles` for `shop/profiles.py`."""
     parts = path.removesuffix(".py").split("/")
     return ".".join(parts[:-1] if parts[-1] == "__init__" and len(parts) > 1 else parts)

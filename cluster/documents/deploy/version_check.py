@@ -1,7 +1,6 @@
-"""Whether new code can follow the code of deployed documents. Compares two versions, and reports findings with file and
-line.
+"""Checks that deployed documents can be upgraded to new code, and reports findings with file and line.
 
-Rules for a single version are in lint.py and declaration/class_reader.py.
+The rules for a single version are in lint.py and declaration/class_reader.py.
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ from cluster.documents.runtime import Program
 from cluster.documents.state.conversion import renamed
 from cluster.errors import InvalidBundle
 
-OR_DROP: Final = "; to lose them, --drop-fields"
-"""The end of the advice where somebody can say yes."""
+OR_DROP: Final = "; to discard the values, pass --drop-fields"
+"""The suffix of a suggested fix, for callers that can confirm the data loss."""
 
 
 def check_successor(
@@ -40,10 +39,11 @@ def check_successor(
     armed: Collection[str] = (),
     waiting: Iterable[Program] = (),
 ) -> None:
-    """Raise InvalidBundle, with every finding, unless documents of all versions in `before` can be upgraded to `after`.
+    """Raise InvalidBundle with all findings unless documents of every version in `before` can be upgraded to `after`.
 
-    clients: the version whose messages must still be accepted; None when they need not be.
-    armed: names of handlers that pending alarms and asks will call, and of what flows need. waiting: the codes of these.
+    clients: the version whose messages must still be accepted, or None to skip that check.
+    armed: the names of the handlers, awaits and classes that pending alarms, asks and flows need.
+    waiting: the programs under which that work is pending.
     """
     if not isinstance(after, DocumentProgram):
         return
@@ -65,7 +65,7 @@ def check_successor(
 
 
 def document_place(program: Program) -> str:
-    """Where a project has its document class, such as `notes:Note`. Other projects mostly have another file or another name."""
+    """Return the location of the document class, such as `notes:Note`. It usually differs between unrelated projects."""
     if not isinstance(program, DocumentProgram):
         return ""
     cls = program.declaration.cls
@@ -73,14 +73,14 @@ def document_place(program: Program) -> str:
 
 
 def author_file(program: Program) -> str:
-    """The file in which the author has written the document."""
+    """Return the source file that defines the document."""
     return program.place_of("")[0] if isinstance(program, DocumentProgram) else ""
 
 
 def keeps_state(before: Program, after: Program) -> bool:
-    """Whether documents have the same fields and types under both codes, so that new code may keep the version of the old.
+    """Whether both programs declare the same fields and types, so that the new code may keep the version number.
 
-    Fields of the runtime, such as that for alarms, come and go with the handlers.
+    Internal fields, such as the one for alarms, are ignored, because they depend on which handlers exist.
     """
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return False
@@ -91,7 +91,7 @@ def keeps_state(before: Program, after: Program) -> bool:
 
 
 def handlers_lost(before: Program, after: Program) -> frozenset[str]:
-    """Handlers that only the old code has, and what its flows may need that has changed. Nothing pending may name them."""
+    """Return the names that pending work must not depend on: removed handlers, and changed dependencies of flows."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return frozenset()
     lost = before.declaration.handlers - after.declaration.handlers
@@ -99,23 +99,21 @@ def handlers_lost(before: Program, after: Program) -> frozenset[str]:
 
 
 def goes_back(before: Program, after: Program) -> bool:
-    """Whether documents of `before` can get the code `after`, which was written earlier and so has no upgrade hook for
-    them.
-    """
+    """Whether documents can be rolled back from `before` to the earlier code `after`, which has no upgrade hook for them."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return True
     return not carried(before.declaration, after.declaration).changes
 
 
 def fields_dropped(before: Program, after: Program) -> tuple[str, ...]:
-    """Fields of documents and their records that are lost when they get the code `after`."""
+    """Return the document and record fields that an upgrade to `after` would drop."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return ()
     return tuple(lost(before.declaration, after.declaration))
 
 
 def values_lost(before: Iterable[Program], after: Program, held: Collection[str]) -> InvalidBundle | None:
-    """The refusal of code with which documents lose values, with what to write instead. held: the fields that have any."""
+    """Return the error for an upgrade that would lose data, or None. `held` has the fields that hold values."""
     if not isinstance(after, DocumentProgram):
         return None
     older = [old for old in before if isinstance(old, DocumentProgram)]
@@ -124,14 +122,14 @@ def values_lost(before: Iterable[Program], after: Program, held: Collection[str]
 
 
 def _loss(name: str, alike: tuple[str, ...]) -> Change:
-    """alike: new fields of the same type. The first of them is the likeliest new name."""
+    """Describe the loss of a field. `alike` lists the new fields of the same type, with the likeliest new name first."""
     was = renamed([name.rpartition(".")[2]])
-    instead = f"if it has another name now, write {was} on {' or '.join(alike) or 'the new field'}{OR_DROP}"
-    return Change(alike[0] if alike else name, "upgrade", f"{name} ends, and documents hold values in it", instead)
+    instead = f"if it was renamed, write {was} on {' or '.join(alike) or 'the new field'}{OR_DROP}"
+    return Change(alike[0] if alike else name, "upgrade", f"{name} was removed, but documents hold values in it", instead)
 
 
 def names_gone(before: Program, after: Program) -> list[str]:
-    """What clients of the old code see under a name that the new code does not show, as lines with file and line."""
+    """Return a warning, with file and line, for each name that the old code shows to clients and the new code does not."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return []
     changes = unread(before.declaration, after.declaration)
@@ -139,13 +137,13 @@ def names_gone(before: Program, after: Program) -> list[str]:
 
 
 def _located(changes: Iterable[Change], after: DocumentProgram, *before: Program | None) -> list[Finding]:
-    """Findings at their places in the new code, in its language."""
+    """Convert changes to findings, located in the new code and translated into its language."""
     text = "".join(each.text for each in (after, *before) if isinstance(each, DocumentProgram))
     return [spelt(Finding(*_place(each.where, after), each.code, each.reason, each.replacement), text) for each in changes]
 
 
 def _place(name: str, program: DocumentProgram) -> tuple[str, int]:
-    """File and line of a member of the class, of one of a record, such as `Bid.cents`, or of a step: `checkout.receipt`."""
+    """Return the file and line of a class member, a record field such as `Bid.cents`, or a step such as `checkout.receipt`."""
     record, _, member = name.rpartition(".")
     if (flow := program.declaration.flows.get(record)) is not None:
         path, line = program.place_of(record)

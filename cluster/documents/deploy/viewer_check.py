@@ -1,8 +1,8 @@
-"""Views that may take what anybody says for the one who looks.
+"""Warns of view parameters that look like the viewer's identity but are supplied by the caller.
 
-The cluster fills in `who` alone, as the first parameter of a view. Everybody chooses what the others get, so with
-`my_cards(self, me: Principal)` Bob can ask for the cards of Ann. The same signature is right where a view is meant to be asked
-about people, so it is accepted, and `moot space deploy` names it. A parameter behind a `*` says that this is meant.
+The cluster supplies only `who`, and only as a view's first parameter. Callers choose all other arguments, so with
+`my_cards(self, me: Principal)` Bob can request Ann's cards. That signature is correct for a view that is meant to look up other
+people, so it is accepted, and `moot space deploy` prints a warning. Making the parameter keyword-only suppresses the warning.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from cluster.documents.state.scalars import PrincipalType
 
 @dataclass(frozen=True, slots=True)
 class ChosenViewer:
-    """A parameter of a view that looks like the viewer, and is chosen by whoever asks."""
+    """A warning about a view parameter that looks like the viewer's identity but is chosen by the caller."""
 
     file: str
     line: int
@@ -27,13 +27,13 @@ class ChosenViewer:
 
     def __str__(self) -> str:
         return (
-            f"{self.file}:{self.line}: whoever asks for the view `{self.view}` chooses `{self.parameter}`. The one who looks "
-            f"is only a first parameter `who: Principal`. If you mean it so, write `*, {self.parameter}`"
+            f"{self.file}:{self.line}: callers of the view `{self.view}` can choose `{self.parameter}`. Only a first parameter "
+            f"`who: Principal` receives the viewer. If this is intended, write `*, {self.parameter}`"
         )
 
 
 def chosen_viewers(program: Program) -> list[ChosenViewer]:
-    """The parameters of views that an author may have meant as `who`."""
+    """Return the view parameters that the author may have intended as `who`."""
     if not isinstance(program, DocumentProgram):
         return []
     return [
@@ -46,5 +46,5 @@ def chosen_viewers(program: Program) -> list[ChosenViewer]:
 
 
 def _is_named(function: Callable[..., object], parameter: str) -> bool:
-    """Whether a parameter is behind a `*`."""
+    """Whether a parameter is keyword-only."""
     return inspect.signature(function).parameters[parameter].kind is inspect.Parameter.KEYWORD_ONLY

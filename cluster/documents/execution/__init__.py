@@ -1,9 +1,9 @@
-"""Runs commands on documents.
+"""Command execution for documents.
 
-program.py         DocumentProgram: one deployed class under the settings of a space
-instance.py        DocumentInstance: one document in memory; runs a command or undoes it
-upgrades.py        moves a document from one version's code to another's
-repairs.py         applies an operator's change to the state
-blobs.py           keeps the bytes of the blobs that the state names
+program.py         DocumentProgram: one deployed class with the settings of a space
+instance.py        DocumentInstance: one in-memory document, which commits or rolls back each command
+upgrades.py        migrates a document from one code version to another
+repairs.py         applies an operator's patch to the state
+blobs.py           stores the contents of the blobs that the state refers to
 author_errors.py   reports refusals and failures of author code
 """

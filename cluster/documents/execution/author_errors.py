@@ -1,4 +1,4 @@
-"""How errors of author code are reported: refusals to clients, ids of failures to clients, tracebacks to operators."""
+"""Error reporting for author code: refusals and error IDs for clients, and tracebacks for operators."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from cluster.documents.state.annotations import json_form
 from cluster.documents.state.errors import is_text_made
 
 FRAMES_MAX: Final = 20
-"""Frames of a traceback that are shown: the innermost."""
+"""Maximum number of frames shown in a traceback. The innermost frames are kept."""
 _LIMITS: Final = {
     "steps": "steps_max",
     "depth": "call_depth_max",
@@ -38,18 +38,17 @@ _LIMITS: Final = {
     "connections": "connections_max",
     "outbox": "outbox_bytes_max",
 }
-"""The setting of each limit of the budget."""
+"""The name of the setting that configures each limit."""
 _FIXED: Final = {"links": KEYS_MAX, "flows": FLOWS_MAX, "variables": VARIABLES_BYTES_MAX, "read": READ_BYTES_MAX}
-"""Limits that no setting changes."""
+"""Limits that are not configurable."""
 _LACKED: Final = re.compile(r"^AttributeError: .* has no attribute '(\w+)'\Z")
 _RETURNED_BY: Final = "_moot_returned_by"
 
 
 def refusal_body(refusal: Exception) -> dict[str, Any]:
-    """Name, message and arguments of a declared refusal, with the names of its parameters, as clients get them. Charges for
-    the work.
+    """Return the name, message, arguments and parameter names of a declared refusal, as clients receive them. Charges steps.
 
-    Raises TypeError, ValueError or UnicodeEncodeError when the refusal carries something that has no JSON form.
+    Raises TypeError, ValueError or UnicodeEncodeError if the refusal carries a value that cannot be encoded as JSON.
     """
     assert isinstance(refusal, Refused)
     name = type(refusal).__name__
@@ -67,71 +66,69 @@ def refusal_body(refusal: Exception) -> dict[str, Any]:
 
 
 def check_no_fault() -> None:
-    """Raise Fault if the running code has met one, however it has ended: a `finally` block may raise something else."""
+    """Raise Fault if the running code hit one, even if a `finally` block replaced it with another exception."""
     if METER.fault is not None:
         raise Fault(str(METER.fault)) from METER.fault
 
 
 def error_id_of(invocation: Invocation) -> str:
-    """The id under which clients and operators talk about a failed command. It is the same on every replica."""
+    """Return the ID that identifies a failed command to clients and operators. It is the same on every replica."""
     return error_id_at(invocation.seed, invocation.index)
 
 
 def error_id_at(seed: bytes, index: int) -> str:
-    """The same, from the command's seed and its index in the document."""
+    """Return a command's error ID, given its seed and its index in the document."""
     identity = seed + index.to_bytes(8, "little")
     return hashlib.blake2b(identity, person=b"moot.error", digest_size=8).hexdigest()
 
 
 def budget_error(error: Exhausted, files: Mapping[str, str], settings: Settings, steps: int = 0) -> str:
-    """The end of a budget as operators are told: the limit, and the author's line or function at which it was reached.
+    """Describe an exhausted budget for operators: the limit, and the author's line or function that reached it.
 
-    steps: the steps that were allowed, if not those of the settings.
+    steps: the step budget, if it differs from the settings.
     """
     if error.limit == "asks" and METER.semantics < 3:
         settings = replace(settings, asks_bytes_max=settings.asks_max or ASKS_MAX_BEFORE_3)
     most = (
         steps if steps and error.limit == "steps" else getattr(settings, _LIMITS.get(error.limit, ""), _FIXED.get(error.limit))
     )
-    told = f"the limit of {error.limit} was reached" + ("" if most is None else f": {most}")
+    told = f"the {error.limit} limit was reached" + ("" if most is None else f": {most}")
     where = [f"  in {error.inside}"] if error.inside else _frames(error, files)
     return "\n".join([*where, f"BudgetExceeded: {told}"])
 
 
 def returned_by(function: Callable[..., Any], error: Exception) -> None:
-    """Note that an error is about what the author's function returned. Its traceback ends where the function is defined."""
+    """Attribute an error to the return value of an author's function, so that its traceback ends at the definition."""
     vars(error)[_RETURNED_BY] = function
 
 
 def traceback_of(error: BaseException, files: Mapping[str, str], handler: Callable[..., Any] | None = None) -> str:
-    """The error with the author's frames and their source lines, outermost first. Frames of ours are left out.
+    """Format an error with the author's frames and source lines, outermost first. Moot's own frames are omitted.
 
-    files: paths in the bundle, by the name that a code object has for the file. handler: is named if none of the
-    author's lines failed, but the value that it returned.
+    files: maps the file names of code objects to paths in the bundle.
+    handler: shown as the location if the error was caused by its return value rather than by a line of author code.
     """
     text = as_named(text_of_error(error))
     frames, cause = _frames(error, files), error.__context__
-    while not frames and cause is not None:  # a refusal that cannot be sent
+    while not frames and cause is not None:  # a refusal that could not be serialized
         frames, cause = _frames(cause, files), cause.__context__
     frames = frames or _beginning(handler, files)
     lacked = _LACKED.search(text)
     if lacked is not None and frames and f"self.{lacked[1]}" in frames[-1]:
-        text += "; the fields of a document are declared in its class"
+        text += "; a document's fields must be declared in its class"
     return "\n".join([*frames, *_beginning(vars(error).get(_RETURNED_BY), files), text])
 
 
 def text_of_error(error: BaseException) -> str:
-    """The class of an error, and its text, which can be sent. It may be made by the author's code, so call this within a
-    budget.
-    """
+    """Return an error's class name and message as an encodable string. This may run author code, so call it while metering."""
     try:
         return encodable(f"{type(error).__name__}: {error}")
     except (Exception, Exhausted, Fault):
-        return f"{type(error).__name__}, whose own text cannot be made"
+        return f"{type(error).__name__} (its message could not be formatted)"
 
 
 def _beginning(function: Callable[..., Any] | None, files: Mapping[str, str]) -> list[str]:
-    """Where the author defined a function, as a frame."""
+    """Format the definition of an author's function as a traceback frame."""
     code = getattr(function and inspect.unwrap(function), "__code__", None)
     if code is None or code.co_filename not in files:
         return []
@@ -146,7 +143,7 @@ def _shown(path: str, code: CodeType, line: int) -> list[str]:
 
 
 def author_line() -> TracebackType | None:
-    """The line of the author that is running, for an error that is known later."""
+    """Capture the author's currently executing line, for an error that is detected later."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and "@meter" not in frame.f_builtins:
         frame = frame.f_back
@@ -154,7 +151,7 @@ def author_line() -> TracebackType | None:
 
 
 def _frames(error: BaseException, files: Mapping[str, str]) -> list[str]:
-    """The author's frames, two lines for each."""
+    """Format the author's frames, two lines each."""
     frames: list[tuple[CodeType, int]] = []
     traceback: TracebackType | None = error.__traceback__
     while traceback is not None:

@@ -1,17 +1,17 @@
-"""The bytes of a document's blobs: which the state keeps, and which viewers may get them.
+"""Storage, garbage collection and access control for the contents of a document's blobs.
 
-The bytes are in a hidden field of the state, once for each hash. Values of the author's fields only refer to them by hash.
-So the fields decide what is kept: bytes are stored by the command that first stores a reference to them, and removed by the
-command that removes the last one. Undo, snapshots, upgrades and forks treat the hidden field like every other.
+The contents are stored in a hidden state field, deduplicated by hash. The author's fields only refer to them by hash. The
+command that stores the first reference to a blob stores its contents, and the command that removes the last reference deletes
+them. Rollback, snapshots, upgrades and forks treat the hidden field like any other.
 
-The cost of a command follows what it wrote. New references are found in its writes. All fields with blobs are searched only
-if the command removed a reference, which the journal's undo entries show.
+A command's cost is proportional to its writes, which are scanned for new references. All fields that can hold blobs are scanned
+only if the journal's undo entries show that the command removed a reference.
 
-Of a file of more than 256 KiB the field has the size only. Its bytes are beside the document, and stay there for as long as a
-stored record has it (`cluster.shard.files`).
+For a file larger than 256 KiB, the field holds only the size. The contents are stored outside the document for as long as a
+checkpoint refers to them (`cluster.shard.files`).
 
-Invariant: between commands the store has the bytes of every blob that the state refers to, and no others. Classes without
-blobs do not have the field. A viewer gets bytes only for a reference that the viewer's own view shows at that position.
+Invariant: between commands, the store holds exactly the blobs that the state refers to. Classes without blobs do not have the
+field. A viewer can fetch a blob only if it appears in that viewer's own view at that position.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ from cluster.empty import NO_ENTRIES
 from cluster.errors import UnknownBlob
 
 BLOBS_FIELD: Final = "-blobs"
-"""Not a legal attribute name, so no author's field can have it and no author code can reach it."""
+"""Not a valid attribute name, so it cannot collide with an author's field and author code cannot access it."""
 
 _STORE: Final = BlobStoreType("blobs")
 
 
 class _Kept(msgspec.Struct, rename={"blobs": BLOBS_FIELD}):
-    """The hidden field of a dump."""
+    """A schema for decoding only the hidden blob field from a serialized state."""
 
     blobs: dict[str, msgspec.Raw] = {}
 
@@ -66,13 +66,11 @@ class _Kept(msgspec.Struct, rename={"blobs": BLOBS_FIELD}):
 _MARK: Final = BLOBS_FIELD.encode()
 _decode_kept: Final = msgspec.msgpack.Decoder(_Kept).decode
 _FIRST_OF_BYTES: Final = frozenset((0xC4, 0xC5, 0xC6))
-"""With which bytes begin in MessagePack. Everything else in the field is a size."""
+"""The MessagePack type tags for binary data. Any other value in the field is a file size."""
 
 
 def files_of(state: bytes) -> dict[str, int]:
-    """The files beside a document, by hash with their sizes, read from its dump without its code. Nothing for a dump that
-    cannot be read.
-    """
+    """Return the sizes of a document's external files by hash, without loading its code. Empty if `state` cannot be decoded."""
     if _MARK not in state:
         return NO_ENTRIES
     try:
@@ -97,7 +95,7 @@ def _holds(kind: StateType, seen: set[StateType]) -> bool:
 
 
 def inner_types(kind: StateType) -> list[StateType]:
-    """The types of the values inside of a type. Keys are left out: they are neither blobs nor tables."""
+    """Return the types nested directly in a type. Key types are omitted, because keys cannot be blobs or tables."""
     if isinstance(kind, MembersType):
         return list(kind.fields.values())
     if isinstance(kind, OptionalType):
@@ -112,12 +110,12 @@ def inner_types(kind: StateType) -> list[StateType]:
 
 
 def hidden_store() -> dict[str, FieldSpec]:
-    """The hidden field of classes that may have blobs."""
+    """Return the specification of the hidden field, for classes that can hold blobs."""
     return {BLOBS_FIELD: FieldSpec(BLOBS_FIELD, _STORE, has_default=True)}
 
 
 def sent_form(kind: StateType) -> Callable[[Any], Any]:
-    """A function that writes a value so that `from_json` can read it: the JSON form of views, but blobs with their bytes."""
+    """Return an encoder whose output `from_json` can read: the JSON form used in views, plus the contents of blobs."""
     return (lambda value: _sent(kind, value)) if holds_blobs(kind) else kind.to_json
 
 
@@ -147,9 +145,9 @@ def _member(kind: MembersType, value: Any, name: str) -> Any:
 
 
 class BlobFields:
-    """The fields of a class that may hold blobs.
+    """The fields of a document class that can hold blobs.
 
-    fields: their types by name; empty for most classes.
+    fields: their types by name. Empty for most classes.
     """
 
     __slots__ = ("_held", "fields")
@@ -159,7 +157,7 @@ class BlobFields:
         self._held: dict[MembersType, list[tuple[str, StateType]]] = {}
 
     def all(self, root: StateRoot) -> Iterator[Blob]:
-        """Every reference to a blob in a document, with repetitions. Charges for the search."""
+        """Yield every blob reference in a document, including duplicates. Charges steps for the scan."""
         for name, kind in self.fields.items():
             if root.is_set(name):
                 yield from self._inside(kind, root.raw(name))
@@ -184,7 +182,7 @@ class BlobFields:
                 yield from self._inside(inner, item)
 
     def _members(self, kind: MembersType) -> list[tuple[str, StateType]]:
-        """The members of a record that may have blobs."""
+        """Return the members of a record that can hold blobs."""
         held = self._held.get(kind)
         if held is None:
             held = self._held[kind] = [(name, each) for name, each in kind.fields.items() if holds_blobs(each)]
@@ -192,7 +190,7 @@ class BlobFields:
 
 
 class DocumentBlobs:
-    """The blobs of one document."""
+    """The content-addressed blob store of one document."""
 
     __slots__ = ("_fields", "_journal", "_new_files", "_root")
 
@@ -219,11 +217,10 @@ class DocumentBlobs:
         return new
 
     def reload(self, *, sweep: bool = False) -> None:
-        """Connect the blobs of a state that was just loaded with their bytes. Blobs from defaults of the class bring their
-        own.
+        """Attach the stored contents to the blobs of a newly loaded state. Blobs from field defaults supply their own contents.
 
-        sweep: remove bytes that no blob refers to, as after an upgrade that dropped fields. Raises ValueError when bytes
-        are missing or do not fit their hash.
+        sweep: delete unreferenced contents, for example after an upgrade that dropped fields.
+        Raises ValueError if contents are missing or do not match their hash.
         """
         stored = self._stored
         named = set()
@@ -233,20 +230,20 @@ class DocumentBlobs:
                 content = stored[blob.hash] = content_of(blob)
                 self._journal.size += stored_size((content,))
             if is_file(blob) != isinstance(content, int):
-                raise ValueError(f"blob {blob.hash} has {blob.size} bytes, which are not where they belong")
+                raise ValueError(f"blob {blob.hash} of {blob.size} bytes is stored in the wrong place for its size")
             if not isinstance(content, int):
                 provide(blob, content)
             named.add(blob.hash)
         unnamed = [hash for hash in stored if hash not in named]
         if unnamed and not sweep:
-            raise ValueError(f"nothing names blob {unnamed[0]}")
+            raise ValueError(f"blob {unnamed[0]} is stored but not referenced")
         for hash in unnamed:
             self._journal.size -= stored_size((stored.pop(hash),))
         self._new_files = dict(self.files) or NO_ENTRIES
 
     def settle(self) -> None:
-        """Before a command commits: store the bytes that it brought, and remove those that nothing refers to any more.
-        Charges for the work.
+        """Store the blobs that a command added and delete those that are no longer referenced. Call before commit. Charges
+        steps.
         """
         journal, stored = self._journal, self._stored
         for blob in self._brought(journal.log):
@@ -258,7 +255,7 @@ class DocumentBlobs:
                 if isinstance(content, int):
                     self._new_files = {**self._new_files, blob.hash: content}
             elif not isinstance(content, int) and content is not blob.data:
-                provide(blob, content)  # equal bytes: one copy is enough
+                provide(blob, content)  # share one copy of identical contents
         if any(_mentions(entry[1:]) and not _is_of_index(entry) for entry in journal.undo):
             named = {blob.hash for blob in self._fields.all(self._root)}
             for hash in [hash for hash in stored if hash not in named]:
@@ -267,7 +264,7 @@ class DocumentBlobs:
                 journal.size -= stored_size((content,))
 
     def _brought(self, log: list[Write]) -> list[Blob]:
-        """The blobs in the writes. Takes them out of the writes, so that the ring of changes does not keep their bytes."""
+        """Detach and return the blobs in the writes, so that the ring buffer of changes does not retain their contents."""
         found: list[Blob] = []
         for _, path, kind, plain, _ in log:
             if kind is not None and path[0] in self._fields.fields:
@@ -278,8 +275,9 @@ class DocumentBlobs:
         return found
 
     def shown(self, view: object, hash: str) -> bytes:
-        """The blob of this hash that a view shows, as JSON {"hash", "size", "media_type", "data"}; without `data` if its bytes
-        are beside the document. Raises UnknownBlob, both for a hidden blob and for one that does not exist.
+        """Return the blob with this hash if it appears in `view`, as JSON {"hash", "size", "media_type", "data"}.
+
+        `data` is absent for an external file. Raises UnknownBlob both if the blob is hidden and if it does not exist.
         """
         for reference in references(view):
             content = self._stored.get(hash)
@@ -291,12 +289,12 @@ class DocumentBlobs:
 
 
 def unknown_blob() -> UnknownBlob:
-    """The error for a blob that is hidden or does not exist. Both look the same to the client."""
-    return UnknownBlob("what you may see of the document shows no such blob")
+    """Return the error for a blob that is hidden or does not exist. A client must not be able to distinguish the two."""
+    return UnknownBlob("your view of the document contains no such blob")
 
 
 def _items(kind: StateType, value: Any) -> tuple[list[Any], StateType]:
-    """The items of a container that may have blobs, and their type."""
+    """Return the items of a container that can hold blobs, and their type."""
     if isinstance(kind, DictType):
         return list(value._items.values()), kind.value
     if isinstance(kind, TableType):
@@ -308,7 +306,7 @@ def _items(kind: StateType, value: Any) -> tuple[list[Any], StateType]:
 
 
 def references(form: object) -> Iterator[Reference]:
-    """The references to blobs in a plain or JSON form."""
+    """Yield the blob references in a value in plain or JSON form."""
     pending = [form]
     while pending:
         item = pending.pop()
@@ -321,12 +319,15 @@ def references(form: object) -> Iterator[Reference]:
 
 
 def _is_of_index(entry: tuple[Any, ...]) -> bool:
-    """Whether an undo entry belongs to an index. These may not decide about steps: replicas differ in which they have built."""
+    """Whether an undo entry belongs to an index.
+
+    Those must not affect the step count, since replicas build different indexes.
+    """
     return isinstance(getattr(entry[0], "__self__", None), Indexes)
 
 
 def _mentions(value: object) -> bool:
-    """Whether a value that undo would restore may contain a blob."""
+    """Whether a value that a rollback would restore may contain a blob."""
     pending = [value]
     while pending:
         item = pending.pop()

@@ -1,11 +1,11 @@
-"""`DocumentInstance`: one document in memory. Runs a command completely, or undoes it.
+"""`DocumentInstance`: an in-memory document that executes each command as a transaction.
 
-A command gets its budget, passes the gate, runs inside the journal, and is committed or rolled back. It ends with a result
-of the author's code or at a counted limit. Anything else (memory, interpreter recursion, an error in our code) is raised as
-ApplyHalted.
+A command is given a budget, checked against the gate, run under the journal, and then committed or rolled back. Its outcome is
+either a result of the author's code or a deterministic limit. Any other error (out of memory, interpreter recursion, a bug in
+Moot) is raised as ApplyHalted.
 
-Invariant: after `run` returned anything but OK, `dump()` is what it was before, byte for byte. Nothing of a command
-outlives it except the state.
+Invariant: if `run` returns anything other than OK, `dump()` is unchanged, byte for byte. A command has no lasting effect other
+than on the state.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ _TELLS_NOBODY: Final = Channel(SENT_CHANNEL, do_nothing, (), None)
 
 
 def _one_of(handlers: list[Channel]) -> Channel:
-    """One handler that does what all of these do, in their order."""
+    """Combine handlers into one that calls them in order."""
     if len(handlers) < 2:
         return handlers[0] if handlers else _TAKES_UPDATES
 
@@ -118,17 +118,17 @@ def _one_of(handlers: list[Channel]) -> Channel:
 
 @dataclass(slots=True, frozen=True)
 class Trigger:
-    """Why a handler runs that no message called: an alarm, an answer or a connection.
+    """The cause of a handler call other than a client message, such as an alarm, an answer or a connection change.
 
-    id: of the alarm, the ask or the connection. It becomes `ctx.cause`.
-    consume: the write that marks the alarm or ask as done, or the connection as come or gone.
-    gated: whether the gate is asked all the same.
-    undone_by_refusal: whether a refusal undoes that write too.
-    kept_on_failure: whether the write stays when the handler ends badly in another way.
-    refused: why there is no answer: the refusal of another document, or the reason of a worker. It becomes `ctx.refused`.
-    answer_bytes_max: of the handler's answer, if that of the settings is too much.
-    unheard: adds what operators are told, because no handler is, or none can deal with it.
-    postpone: instead of `consume`, if there is no room for what the handler sends because of what is on its way already.
+    id: the ID of the alarm, ask or connection. It becomes `ctx.cause`.
+    consume: performs the write that completes the alarm or ask, or that adds or removes the connection.
+    gated: whether the gate is checked, as for a message.
+    undone_by_refusal: whether a refusal also rolls back the write of `consume`.
+    kept_on_failure: whether that write persists when the handler fails in any other way.
+    refused: why there is no answer: another document's refusal, or a worker's reason. It becomes `ctx.refused`.
+    answer_bytes_max: if nonzero, a limit on the handler's answer that replaces the one in the settings.
+    unheard: adds a report for operators to the outcome, when no handler receives the result or can act on it.
+    postpone: called instead of `consume` if items in flight leave no outbox capacity for what the handler sends.
     """
 
     id: str
@@ -143,7 +143,7 @@ class Trigger:
 
     @property
     def tells_refusal(self) -> bool:
-        """Whether somebody is told that the handler refuses: who answers a question, who connects, or a document."""
+        """Whether a refusal is returned to a caller: the principal that answered or connected, or the sending document."""
         return self.gated or self.undone_by_refusal
 
 
@@ -152,14 +152,17 @@ _DELIVERED: Final = Trigger("", lambda: None, gated=True, answer_bytes_max=ANSWE
 
 
 class _NotAdmitted(Exception):
-    """The gate refuses the principal whose first visit created the document. denied: how the command ends."""
+    """Raised when the gate denies the principal whose first access created the document.
+
+    denied: the outcome of the command.
+    """
 
     def __init__(self, denied: Outcome) -> None:
         self.denied = denied
 
 
 class DocumentInstance:
-    """One document under one program. See runtime.Instance."""
+    """An in-memory document that runs author code. Implements `runtime.Instance`."""
 
     __slots__ = (
         "_blobs",
@@ -203,7 +206,7 @@ class DocumentInstance:
         self.outbox: DocumentOutbox | None = None
         """See runtime.Instance."""
         self._caused = (0, 0)
-        """The index of a command, and what `hops` says for it."""
+        """The index of a command and its value of `hops`."""
         self.connections = DocumentConnections(self._root, settings) if declaration.connect is not None else None
         self._blobs = DocumentBlobs(declaration.blobs, self._root, journal) if declaration.blobs.fields else None
         self._gate = None if declaration.gate is anyone else declaration.gate
@@ -217,7 +220,7 @@ class DocumentInstance:
         self._reads_run_code = self._evaluator.computed or self._gate is not None or bool(others)
 
     def restore(self, state: bytes) -> None:
-        """Load a dump. Raises StorageDamaged. Only Program.load calls it."""
+        """Load a dump. Raises StorageDamaged. Called only by `Program.load`."""
         try:
             self._root.load(state)
             if self._blobs is not None:
@@ -227,8 +230,9 @@ class DocumentInstance:
         self._reload()
 
     def take_over(self, state: bytes, sources: dict[str, str]) -> None:
-        """Load the dump of another version. sources: the old name of each field that carries over, by its new name. Raises
-        StorageDamaged.
+        """Load a dump written by another code version. Raises StorageDamaged.
+
+        sources: maps the new name of each field that carries over to its old name.
         """
         try:
             self._root.load(state, sources=sources)
@@ -239,34 +243,34 @@ class DocumentInstance:
         self._reload()
 
     def _reload(self) -> None:
-        """The state was replaced."""
+        """Rebuild derived structures after the state was replaced."""
         if self.pending is not None:
             self.pending.reload()
         if self._root.is_set(OUTBOX_FIELD):
             self.outbox = DocumentOutbox(self._root, self._journal, self._settings)
 
     def take(self, values: Iterable[tuple[str, Any]]) -> None:
-        """Put converted values of another version into fields. See StateRoot.take."""
+        """Store values that were converted from another code version. See `StateRoot.take`."""
         for name, value in values:
             self._root.take(name, value)
         if self._blobs is not None:
             self._blobs.reload(sweep=True)
 
     def raw(self, name: str) -> Any:
-        """The value of a field that is set, with a handle."""
+        """Return the value of a field that is set, as a handle."""
         return self._root.get(name)
 
     @property
     def document(self) -> Document:
-        """The object that handlers know as `self`."""
+        """The object that handlers receive as `self`."""
         return self._document
 
     def pending_handlers(self) -> frozenset[str]:
-        """Names of the handlers that pending alarms and asks, and what was sent, will call."""
+        """Return the names of the handlers that pending alarms, asks and outbox items will call."""
         pending = frozenset() if self.pending is None else self.pending.handlers
         return pending if self.outbox is None else pending | self.outbox.handlers
 
-    # Parts: an author's document is some of them itself, so that they take no memory
+    # Optional features. The instance implements some of them itself, which saves memory.
 
     @property
     def exports(self) -> DocumentInstance:
@@ -280,18 +284,18 @@ class DocumentInstance:
         """See runtime.Instance."""
         return None if self._program.declaration.presence is None else self
 
-    # Running
+    # Command execution
 
     @property
     def printed(self) -> list[str]:
-        """The lines that the last command of this process printed. Valid until the next one runs."""
+        """The lines printed by the last command in this process. Valid until the next command runs."""
         return METER.printed
 
     def expect(self, channel: str, payload: bytes, sender: Principal, now_ms: int) -> None:
         """See runtime.Instance."""
         if channel in (CONNECT_CHANNEL, DISCONNECT_CHANNEL):
             if self.connections is None:
-                raise ConnectionUnchanged(f"{self._id} is told of no connections")
+                raise ConnectionUnchanged(f"{self._id} has no connection handlers")
             self.connections.expect(channel, payload, sender)
             return
         if channel == LINK_CHANNEL:
@@ -301,13 +305,13 @@ class DocumentInstance:
             return
         if channel == SENT_CHANNEL:
             if self.outbox is None:
-                raise NotArmed(f"{self._id} has sent nothing")
+                raise NotArmed(f"{self._id} has no outbox")
             self.outbox.find(decode_conclusion(payload).item)
             return
         if channel == DELIVER_CHANNEL:
             return
         if self.pending is None:
-            raise NotArmed(f"{self._id} arms nothing") if channel == ALARM_CHANNEL else AskClosed
+            raise NotArmed(f"{self._id} has no alarms") if channel == ALARM_CHANNEL else AskClosed
         if channel == ALARM_CHANNEL:
             self.pending.alarm(payload, now_ms)
         else:
@@ -328,7 +332,7 @@ class DocumentInstance:
         else:
             channel, run, trigger = self._armed_handler(invocation)
         if channel is None:
-            outcome = self._failed(LookupError(f"{run.channel} is gone, though it was armed"), invocation)
+            outcome = self._failed(LookupError(f"the scheduled handler {run.channel} no longer exists"), invocation)
         else:
             outcome = self.run_channel(channel, run, trigger)
         if trigger.unheard is not None:
@@ -342,7 +346,7 @@ class DocumentInstance:
         self._journal.begin(index=invocation.index)
         if trigger.postpone is not None and outcome.answer == _NO_ROOM and self.outbox:
             trigger.postpone()
-            outcome.error = ""  # nothing is lost
+            outcome.error = ""  # the alarm will fire again, so there is nothing to report
         else:
             trigger.consume()
             flows = None if self.pending is None else self.pending.flows
@@ -360,7 +364,7 @@ class DocumentInstance:
     def repair(self, invocation: Invocation) -> Outcome:
         """See runtime.Repairs."""
         changes = self._write_repair(invocation, keep=True)
-        assert changes is not None, "what is kept is told"
+        assert changes is not None, "a committed repair returns its changes"
         self._evaluator.invalidate(changes)
         outcome = Outcome(Code.OK, b"null", changes.writes, changes, changes.size)
         if self.links is not None:
@@ -375,9 +379,9 @@ class DocumentInstance:
         return repairs.write(parts, self._settings, invocation, semantics=semantics, keep=keep)
 
     def _armed_handler(self, invocation: Invocation) -> tuple[Channel | None, Invocation, Trigger]:
-        """The handler that an alarm or an answer calls."""
+        """Resolve the handler, invocation and trigger for an alarm or an answer."""
         armed, declaration = self.pending, self._program.declaration
-        assert armed is not None, "only what `expect` let pass is fired"
+        assert armed is not None, "`expect` must accept a command before `fire`"
         if invocation.channel == ALARM_CHANNEL:
             id, alarm = armed.alarm(invocation.payload, invocation.now_ms)
             run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=alarm.arguments)
@@ -399,9 +403,9 @@ class DocumentInstance:
         )
 
     def _connection(self, invocation: Invocation) -> tuple[Channel | None, Trigger]:
-        """The handler that a new or ended connection calls."""
+        """Resolve the handler and trigger for a connect or disconnect."""
         connected, declaration = self.connections, self._program.declaration
-        assert connected is not None, "only what `expect` let pass is fired"
+        assert connected is not None, "`expect` must accept a command before `fire`"
         connection = connected.expect(invocation.channel, invocation.payload, invocation.sender)
         if invocation.channel == CONNECT_CHANNEL:
             come = partial(connected.come, connection, invocation.sender)
@@ -409,8 +413,8 @@ class DocumentInstance:
         return declaration.disconnect, Trigger(connection, partial(connected.go, connection))
 
     def _take_update(self, invocation: Invocation) -> Outcome:
-        """Take an update of a source that the document links to, and tell the handlers. If one fails, the update stays."""
-        assert self.links is not None, "only what `expect` let pass is fired"
+        """Apply an update from a linked source and call its handlers. The update is kept even if a handler fails."""
+        assert self.links is not None, "`expect` must accept a command before `fire`"
         update = self.links.expect(invocation.payload)
         self._caused = (invocation.index, update.hops + 1)
         trigger = Trigger(update.key, partial(self.links.take, update, invocation.index))
@@ -422,7 +426,7 @@ class DocumentInstance:
             outcome.writes, outcome.changes, outcome.change_bytes = taken.writes, taken.changes, taken.change_bytes
         return outcome
 
-    # Other documents
+    # Communication with other documents
 
     @property
     def key(self) -> str:
@@ -446,7 +450,7 @@ class DocumentInstance:
         return 0 if self.outbox is None else self.outbox.take_back(item)
 
     def _take_item(self, invocation: Invocation) -> Outcome:
-        """Run the message that another document sent. If the code does not take it, that counts as an answer too."""
+        """Execute a message from another document. If the code does not accept it, the rejection is the message's result."""
         delivery = decode_delivery(invocation.payload)
         if not delivery.channel:
             return Outcome(Code.REJECTED, canonical_json.encode(TAKEN_BACK))
@@ -472,8 +476,8 @@ class DocumentInstance:
         return outcome
 
     def _concluded(self, invocation: Invocation) -> tuple[Channel | None, Invocation, Trigger]:
-        """The handler that is told what came of an item."""
-        assert self.outbox is not None, "only what `expect` let pass is fired"
+        """Resolve the handler, invocation and trigger for the result of an outbox item."""
+        assert self.outbox is not None, "`expect` must accept a command before `fire`"
         conclusion = decode_conclusion(invocation.payload)
         id, sent = self.outbox.find(conclusion.item)
         self._caused = (invocation.index, sent.hops)
@@ -500,7 +504,7 @@ class DocumentInstance:
     @property
     def _presence(self) -> PresenceField:
         field = self._program.declaration.presence
-        assert field is not None, "only documents with the field have this part"
+        assert field is not None, "the document must have a Presence field"
         return field
 
     @property
@@ -529,16 +533,16 @@ class DocumentInstance:
         return self.run_channel(channel, invocation)
 
     def _delete(self, channel: Channel, invocation: Invocation) -> Outcome:
-        """Run @on.delete. If it agrees, report the answers that end with the document."""
+        """Run @on.delete. If it allows the deletion, report the kept answers that are lost with the document."""
         outcome = self.run_channel(channel, invocation)
         if outcome.code is _OK and self.pending is not None and (lost := lost_with(self._root)):
             outcome.error, outcome.error_id = lost, error_id_of(invocation)
         return outcome
 
     def _add(self, invocation: Invocation) -> Outcome:
-        """Add to a tally what those may add who want to."""
+        """Apply a batch of tally increments, skipping those of principals that are denied."""
         additions, settings = decode_additions(invocation.payload), self._settings_of(invocation)
-        channel, denied, steps = self._program.tally(additions.tally), {}, 0  # steps: of the gate
+        channel, denied, steps = self._program.tally(additions.tally), {}, 0  # steps: used by the gate
         failed: Outcome | None = None
         asks = self._command_gate is not None or channel.allow is not anyone
         for who in additions.by if asks else ():
@@ -564,7 +568,7 @@ class DocumentInstance:
         return outcome
 
     def run_channel(self, channel: Channel, invocation: Invocation, trigger: Trigger | None = None) -> Outcome:
-        """Run a handler. trigger: what calls it, if not a message, which has to pass the gate."""
+        """Run a handler as a transaction. `trigger` is None for a client message, which must pass the gate."""
         settings, journal, meter = self._settings_of(invocation), self._journal, METER
         meter.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
         journal.end_handles()  # the gate runs before the command
@@ -639,7 +643,7 @@ class DocumentInstance:
         outcome.writes, outcome.changes, outcome.change_bytes = changes.writes, changes, changes.size
 
     def _settings_of(self, invocation: Invocation) -> Settings:
-        """The settings under which a command runs."""
+        """Return the effective settings for a command."""
         return self._settings if invocation.limits is None else invocation.limits.over(self._settings)
 
     def _call(self, channel: Channel, invocation: Invocation, trigger: Trigger | None, settings: Settings) -> bytes:
@@ -659,7 +663,9 @@ class DocumentInstance:
             settle(journal)
         if not channel.gated:
             if missing := self._root.missing():
-                raise AttributeError(f"{channel.name.lstrip('-') or 'construct'} left without a value: {', '.join(missing)}")
+                raise AttributeError(
+                    f"{channel.name.lstrip('-') or 'construct'} did not initialize these fields: {', '.join(missing)}"
+                )
             if channel.name == MISSING_CHANNEL and (denied := self._denial(channel, invocation, invocation.sender)):
                 raise _NotAdmitted(denied)
         if self._blobs is not None:
@@ -669,7 +675,7 @@ class DocumentInstance:
         kind = channel.result
         if kind is None:
             if result is not None:
-                raise TypeError(f"{channel.name} answers nothing, but returned {type(result).__name__}")
+                raise TypeError(f"{channel.name} is declared to return None, but returned {type(result).__name__}")
             return b"null"
         if result.__class__ is not int:
             charge_traversal(result)
@@ -681,8 +687,8 @@ class DocumentInstance:
         return answer
 
     def _redacted(self, redactor: Redactor, answer: object, command: Command) -> object:
-        """An answer without what the sender may not see of the records in it."""
-        # A handler can assign `ctx.sender`. In older code that chose the viewer, and its answers must replay.
+        """Remove from an answer the record fields that the sender may not see."""
+        # A handler can assign `ctx.sender`. Before format 4 that changed the viewer, and those answers must still replay.
         sender = command._moot_invocation.sender if METER.semantics >= 4 else command.sender
         self._journal.read_only = True
         try:
@@ -698,7 +704,9 @@ class DocumentInstance:
         return outcome
 
     def _outcome_of_caught_error(self, invocation: Invocation, trigger: Trigger | None) -> Outcome:
-        """A limit or a fault that the handler caught, or a refusal under rules before 2: it stands all the same."""
+        """Return the outcome for a limit, a fault or (in format 1) a refusal. These take effect even if the handler catches
+        them.
+        """
         check_no_fault()
         if METER.limit:
             return self._exhausted(Exhausted(METER.limit), invocation)
@@ -710,18 +718,21 @@ class DocumentInstance:
         return Outcome(Code.BUDGET, canonical_json.encode({"limit": error.limit}), error=told, error_id=error_id_of(invocation))
 
     def _refused(self, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
-        """The answer of a declared refusal. Its arguments must have a JSON form. Operators are told if nobody else is."""
+        """Return the outcome for a declared refusal, whose arguments must be encodable as JSON.
+
+        If no caller receives the refusal, it is reported to operators.
+        """
         if isinstance(refusal, StaleEdit) and METER.semantics >= 4:
             ungated = trigger is not None and not trigger.gated
             if ungated or self._program.answers.withholds_text(invocation.channel):
-                refusal = StaleEdit("", refusal.index)  # before the size of the text can decide how the command ends
+                refusal = StaleEdit("", refusal.index)  # first, so that the size of the hidden text cannot affect the outcome
         try:
             answer = canonical_json.encode(refusal_body(refusal))
         except Exhausted as error:
             return self._exhausted(error, invocation)
         except (MemoryError, RecursionError, SystemError):
             raise
-        except Exception as error:  # it has no JSON form, or the author's __str__ fails
+        except Exception as error:  # the refusal is not encodable as JSON, or the author's __str__ failed
             return self._failed(error, invocation)
         if len(answer) > self._settings.answer_bytes_max:
             return self._exhausted(Exhausted("answer"), invocation)
@@ -735,11 +746,12 @@ class DocumentInstance:
         answer = canonical_json.encode({"error_id": error_id})
         return Outcome(Code.FAILED, answer, error=traceback_of(error, self._program.files, handler), error_id=error_id)
 
-    # The gate
+    # Access control
 
     def _denial(self, channel: Channel, invocation: Invocation, who: Principal) -> Outcome | None:
-        """How a command ends whose sender the gate, or the policy of the message, does not admit; None if both do. One that
-        fails admits nobody, and operators are told.
+        """Check the gate and the channel's policy. Return the DENIED outcome, or None if both allow the principal.
+
+        A policy that fails denies access, and the failure is reported to operators.
         """
         journal = self._journal
         journal.read_only = True
@@ -762,7 +774,7 @@ class DocumentInstance:
             journal.read_only = False
 
     def _ask_gate(self, channel: Channel, invocation: Invocation, who: Principal) -> tuple[Outcome | None, int]:
-        """See `_denial`, for when no command runs yet. Returns the steps too. Raises ApplyHalted."""
+        """Like `_denial`, but outside a running command. Also returns the steps used. Raises ApplyHalted."""
         settings = self._settings_of(invocation)
         METER.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
         self._journal.end_handles()
@@ -776,7 +788,7 @@ class DocumentInstance:
         return denied, steps
 
     def _denied(self, answer: bytes, invocation: Invocation, error: BaseException | None) -> Outcome:
-        """error: with which the gate or policy failed, if it did."""
+        """Build a DENIED outcome. `error` is the exception that the gate or policy raised, if any."""
         if error is None:
             return Outcome(Code.DENIED, answer)
         files, error_id = self._program.files, error_id_of(invocation)
@@ -799,7 +811,7 @@ class DocumentInstance:
         return self._root.dump()
 
     def state(self) -> dict[str, Any]:
-        """Every field that is set, private ones included, in JSON form: for operators, offline."""
+        """Return all fields that are set, including private ones, in JSON form. Used by offline operator tools."""
         return {name: self._root.to_json(name) for name in self._root.names() if self._root.is_set(name)}
 
     def size_bytes(self) -> int:

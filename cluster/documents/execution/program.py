@@ -1,6 +1,6 @@
-"""`DocumentProgram`: one deployed document class under the settings of a space. See runtime.Program.
+"""`DocumentProgram`: a deployed document class, combined with the settings of a space.
 
-Invariant: a program is immutable. The same bundle gives the same channels, schema and canonical payloads everywhere.
+Invariant: a program is immutable. The same bundle yields the same channels, schema and canonical payloads on every node.
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ from cluster.ids import DocumentId, Principal
 
 
 class DocumentProgram:
-    """One deployed document class under one space's settings. See runtime.Program.
+    """A deployed document class, combined with the settings of a space. Implements `runtime.Program`.
 
-    namespace: the prefix of its modules in sys.modules.
-    owner: keeps the modules registered while a program is in use.
-    places: finds file and line of a member of a class.
-    files: paths in the bundle, by the names that tracebacks use.
-    answers: see runtime.Program.
+    namespace: the prefix of its modules in `sys.modules`.
+    owner: keeps the modules registered while the program is in use.
+    places: returns the file and line of a class member.
+    files: maps the file names in tracebacks to paths in the bundle.
+    answers: see `runtime.Program`.
     """
 
     __slots__ = ("__weakref__", "_code_hash", "_settings", "answers", "declaration", "files", "namespace", "owner", "places")
@@ -87,12 +87,12 @@ class DocumentProgram:
 
     @property
     def semantics(self) -> int:
-        """The rules of the code (see meter.py)."""
+        """The runtime version of the code (see meter.py)."""
         return self.declaration.semantics
 
     @property
     def classes(self) -> dict[str, type]:
-        """The classes of the code by name."""
+        """The classes that the bundle defines, by name."""
         modules = [module for name, module in sys.modules.copy().items() if name.startswith(f"{self.namespace}.")]
         values = [value for module in modules for value in vars(module).values()]
         found = [value for value in values if isinstance(value, type)]
@@ -100,13 +100,13 @@ class DocumentProgram:
 
     @property
     def sources(self) -> list[tuple[ModuleType, ast.Module]]:
-        """The modules of the code, each with its source as the author wrote it."""
+        """The modules of the bundle, each with the syntax tree of its uninstrumented source."""
         modules = [module for name, module in sys.modules.copy().items() if name.startswith(f"{self.namespace}.")]
         return [(module, parsed("".join(linecache.getlines(str(module.__file__))).encode())) for module in modules]
 
     @property
     def text(self) -> str:
-        """Its modules one after the other, or its manifest."""
+        """The concatenated source of all modules, or the manifest of a WebAssembly bundle."""
         return "".join(line for file in self.files for line in linecache.getlines(file))
 
     @property
@@ -133,12 +133,12 @@ class DocumentProgram:
         return self.declaration.listing is not None and self.declaration.listing.admits(who)
 
     def check(self, channel: str, payload: bytes, steps_max: int = 0) -> bytes:
-        """See runtime.Program. steps_max: for converting the values; 0 for no limit. Raises TooLarge beyond it."""
+        """See runtime.Program. Raises TooLarge if converting the values costs more than `steps_max` (0 for no limit)."""
         with self._reading(channel):
             return self._check(channel, payload, steps_max)
 
     def _reading(self, channel: str) -> AbstractContextManager[None]:
-        """While what a client sends is read."""
+        """Return the context for decoding a client's payload, which may refer to uploads if the channel accepts files."""
         if channel in (HTTP_CHANNEL, ADDED_CHANNEL) or not self.channel(channel).takes_files:
             return NO_CONTEXT
         return naming_uploads()
@@ -174,7 +174,7 @@ class DocumentProgram:
             return self._check(channel, self.channel(channel).respelled(given), 0)
 
     def check_delivered(self, delivery: Delivery, steps_max: int = 0) -> bytes:
-        """The canonical payload of what another document sent. Raises as `check`."""
+        """Return the canonical payload of a message from another document. Raises the same errors as `check`."""
         payload = bytes(delivery.payload)
         try:
             return self._check(delivery.channel, payload, steps_max)
@@ -185,7 +185,7 @@ class DocumentProgram:
         return self._check(delivery.channel, self.channel(delivery.channel).without_unknown(payload, defaults), 0)
 
     def channel(self, name: str) -> Channel:
-        """The handler of a channel. Raises UnknownChannel."""
+        """Return the handler of a channel. Raises UnknownChannel."""
         declaration = self.declaration
         if name == CONSTRUCT_CHANNEL:
             return declaration.construct or NO_CONSTRUCT
@@ -198,14 +198,14 @@ class DocumentProgram:
         return found
 
     def tally(self, name: str) -> Channel:
-        """The channel through which clients add to a Tally. Raises UnknownChannel."""
+        """Return the channel through which clients increment a Tally. Raises UnknownChannel."""
         found = self.declaration.channels.get(name)
         if found is None or not isinstance(found.function, Adding):
             raise UnknownChannel(f"{self.declaration.cls.__name__} has no Tally {name!r} with add=")
         return found
 
     def handler(self, channel: str, payload: bytes) -> Channel:
-        """The handler of a message whose payload was checked. For an HTTP request: that of its route."""
+        """Return the handler for a validated message. For an HTTP request, this is the handler of its route."""
         return self.declaration.routes.of_payload(payload) if channel == HTTP_CHANNEL else self.channel(channel)
 
     def new(self, document: DocumentId) -> DocumentInstance:
@@ -222,19 +222,19 @@ class DocumentProgram:
         self, document: DocumentId, state: bytes, before: Program, invocation: Invocation
     ) -> tuple[DocumentInstance | None, Outcome]:
         """See runtime.Program."""
-        assert isinstance(before, DocumentProgram), "a document's code is replaced by code of its own kind"
+        assert isinstance(before, DocumentProgram), "both programs must be of the same kind"
         return upgrades.upgrade(self, document, state, before, invocation)
 
     def place_of(self, member: str) -> tuple[str, int]:
-        """File and line of a field or handler of the class. Without such a member: where the class begins."""
+        """Return the file and line of a field or handler, or of the class if it has no such member."""
         return self.places(self.declaration.cls, member)
 
     def warnings(self) -> list[str]:
-        """What in the class can never work or is probably a mistake, each with its file and line."""
+        """Return warnings, with file and line, about declarations that cannot work or are probably mistakes."""
         return ["{}:{}: `{}`, {}".format(*self.place_of(member), member, what) for member, what in self.declaration.warnings]
 
     def upgrade_channel(self, function: Callable[..., None]) -> Channel:
-        """A handler that runs the hooks of an upgrade."""
+        """Return a handler that runs the hooks of an upgrade."""
         return Channel(UPGRADE_CHANNEL, function, (), None, gated=False)
 
     def schema(self) -> dict[str, Any]:
@@ -243,11 +243,11 @@ class DocumentProgram:
 
 
 def _check_steps(given: dict[str, object], steps_max: int) -> None:
-    """Raise TooLarge if the command could not even pay for the values that it brings."""
+    """Raise TooLarge if decoding the payload's values would alone exceed the command's budget."""
     steps = canonical_json.conversion_steps(given)
     if steps > steps_max:
         raise TooLarge(
-            f"the payload has so many values that reading them takes {steps:,} steps, and a command has {steps_max:,}: send it "
-            "in parts",
+            f"decoding the payload takes {steps:,} steps, but a command is limited to {steps_max:,}: split it into smaller "
+            "messages",
             limit="steps_max",
         )

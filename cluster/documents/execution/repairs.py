@@ -1,10 +1,10 @@
-"""Repairs: an operator's change of a document's state.
+"""Repairs: patches that an operator applies to a document's state.
 
-A repair is a command like any other. It is in the log and in the history, with its author and reason. It is atomic, and
-viewers see what it writes. But no author code runs: neither the gate nor a handler. Types, sizes and the budget of the
-space apply as they do to a handler.
+A repair is an ordinary command: it is atomic, it is recorded in the log and the history with its sender and reason, and viewers
+see its writes. However, it runs no author code, not even the gate. Type checks, size limits and the space's budget apply as
+they do to a handler.
 
-Invariant: a repair that does not fit the state changes nothing and leaves no trace in the document: no index, no history.
+Invariant: a repair that does not apply to the state changes nothing, consumes no index and leaves no history entry.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
 
 REASON_BYTES_MAX: Final = 1024
 OPERATION_STEPS: Final = 16
-"""Steps that each operation costs, beside those for what it writes."""
+"""The base cost of each operation in steps, in addition to the cost of its writes."""
 
 
 STOPPED: Final = f"/{FLOWS_FIELD}/"
-"""Begins the path of a flow. All that a repair can do with one is to remove it."""
+"""The path prefix of a flow. A repair can only remove a flow."""
 
 
 def _stops(operation: dict[str, Any]) -> bool:
@@ -40,12 +40,12 @@ def _stops(operation: dict[str, Any]) -> bool:
 
 
 class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
-    """The payload of a repair.
+    """The payload of a repair command: an operator's patch and its preconditions.
 
     patch: see state/operator_patch.py.
-    reason: for readers of the history.
-    expect: the (epoch, index) that the document must have; None for any.
-    thaw: whether a frozen document accepts commands again.
+    reason: an explanation that is recorded in the history.
+    expect: the position (epoch, index) that the document must be at, or None for any.
+    thaw: whether to unfreeze the document.
     """
 
     patch: list[dict[str, Any]]
@@ -58,36 +58,39 @@ _decode_order: Final = msgspec.json.Decoder(RepairOrder).decode
 
 
 def check_order(payload: bytes, settings: Settings) -> bytes:
-    """The canonical form of an order. Raises InvalidPayload, InvalidPatch, InvalidRequest or TooLarge."""
+    """Validate a repair and return its canonical form. Raises InvalidPayload, InvalidPatch, InvalidRequest or TooLarge."""
     given = canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
     order = order_of(payload)
     check_reason(order.reason)
     if not order.patch and not order.thaw:
-        raise InvalidRequest("there is nothing to do: the patch is empty")
+        raise InvalidRequest("the patch is empty")
     expect = None if order.expect is None else list(order.expect)
     return canonical_json.encode({"patch": given["patch"], "reason": order.reason, "expect": expect, "thaw": order.thaw})
 
 
 def check_reason(reason: str) -> None:
-    """Raise InvalidRequest or TooLarge unless the text can be the reason of an operator's order."""
+    """Validate the reason that an operator gave for a command. Raises InvalidRequest or TooLarge."""
     if not reason.strip():
-        raise InvalidRequest("a reason is needed")
+        raise InvalidRequest("a reason is required")
     if len(reason.encode()) > REASON_BYTES_MAX:
-        raise TooLarge(f"the reason has at most {REASON_BYTES_MAX} bytes")
+        raise TooLarge(f"the reason must be at most {REASON_BYTES_MAX} bytes")
 
 
 def order_of(payload: bytes) -> RepairOrder:
-    """Read an order. Raises InvalidPatch."""
+    """Decode a repair payload. Raises InvalidPatch."""
     try:
         order = _decode_order(payload)
         check_operations(order.patch)
     except (msgspec.DecodeError, ValueError) as error:
-        raise InvalidPatch(f"that orders no repair: {error}") from None
+        raise InvalidPatch(f"invalid repair: {error}") from None
     return order
 
 
 class Parts(NamedTuple):
-    """The parts of a document that a repair changes. stop: ends the flow of an id; None if the class has no flows."""
+    """The components of a document that a repair modifies.
+
+    stop: terminates the flow with a given ID. None if the class has no flows.
+    """
 
     root: StateRoot
     journal: Journal
@@ -96,10 +99,12 @@ class Parts(NamedTuple):
 
 
 def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics: int, keep: bool) -> Changes | None:
-    """Apply the patch of an order. semantics: the rules of the document's code (see meter.py). keep: keep the writes and return
-    them; otherwise undo them and return None, to see whether the patch fits.
+    """Apply the patch of a repair.
 
-    Raises InvalidPatch, or TooLarge at a limit of the space; nothing is changed then. Raises ApplyHalted for any other
+    semantics: the runtime version of the document's code (see meter.py).
+    keep: if true, commit and return the writes. If false, do a dry run and return None.
+
+    Raises InvalidPatch, or TooLarge at a limit of the space, and leaves the state unchanged. Raises ApplyHalted for any other
     error.
     """
     root, journal, blobs, stop = parts
@@ -126,7 +131,7 @@ def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics
     except Exhausted as error:
         if METER.fault is not None:
             raise halt_for(METER.fault, f"a repair at {invocation.index}") from error
-        raise TooLarge(f"the repair exceeds the space's limit of {error.limit}", limit=error.limit) from None
+        raise TooLarge(f"the repair exceeds the space's {error.limit} limit", limit=error.limit) from None
     except FAULTS as error:
         raise halt_for(error, f"a repair at {invocation.index}") from error
     finally:

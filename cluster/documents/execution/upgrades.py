@@ -1,11 +1,11 @@
-"""Upgrades one document from the code of one version to that of another: carries fields over, then runs the author's hooks.
+"""Upgrades a document to another code version: carries its fields over, then runs the author's migration hooks.
 
-The document is loaded anew under the new class. The old document is only read, so an upgrade that fails leaves it as it
-was. Records are converted first. Then the hooks of the document run in the order of their versions, all in one command: a
-document of version 2 under a class of version 4 runs those of 2 and 3.
+The state is loaded into a new instance of the new class. The old instance is only read, so a failed upgrade leaves it
+unchanged. Records are converted first. The document's hooks then run in version order within one command: upgrading from
+version 2 to version 4 runs the hooks for versions 2 and 3.
 
-Invariant: the outcome is a function of the old state, both versions of the code and the invocation. A document has the new
-code and everything that the hooks wrote, or it is unchanged.
+Invariant: the outcome is a function of the old state, both code versions and the invocation. A document either has the new code
+and all writes of the hooks, or is unchanged.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 STATE_DIGEST_BYTES = 32
 ROW_STEPS = 1_000
-"""Steps that each record adds to the budget of an upgrade that has a hook for it."""
+"""Steps added to the budget of an upgrade for each record that has a hook."""
 
 
 def upgrade(
@@ -46,9 +46,9 @@ def upgrade(
     running: list[Any] = []  # the new document and the command
 
     def run(hook: Callable[..., Any], record: type[Record], row: object) -> object:
-        """Call the hook of a record. Each row brings its own steps, so that documents of any size can be upgraded."""
+        """Call a record's hook. Each row adds to the budget, so that documents of any size can be upgraded."""
         METER.grant(ROW_STEPS)
-        if isinstance(row, Node):  # what it holds is known by its handle as the old document's, and is copied when it is stored
+        if isinstance(row, Node):  # the handle marks its contents as the old document's, so they are copied when stored
             hand_out(row, row._moot_reached())
         return hook(*running, Before(row, None, record))
 
@@ -59,11 +59,11 @@ def upgrade(
     instance = DocumentInstance(program, document)
     try:
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
-    except StorageDamaged as error:  # the old class has loaded this state, so the new one does not accept it
+    except StorageDamaged as error:  # the old class loaded this state, so it is intact but incompatible
         return None, _refused(invocation, error.message)
     pending = previous.pending_handlers()
     gone = handlers_gone(pending, new)
-    if old.flows:  # `deploy` does not look at documents that go back to earlier code
+    if old.flows:  # `deploy` does not check documents that revert to earlier code
         gone += [change for name, change in flows_changed(old, new).items() if name in pending]
     if gone:
         return None, _refused(invocation, "; ".join(change.reason for change in gone))
@@ -75,7 +75,7 @@ def upgrade(
         if instance.pending is not None and instance.pending.flows is not None:
             instance.pending.flows.take_over(lambda place: place_after(place, old, new, taken.sources), invocation.now_ms)
         hooks = [hook for since, hook in sorted(new.upgrades.items()) if since >= old.version]
-        for place, (hook, _) in enumerate(itertools.groupby(hooks)):  # one that takes several versions runs once
+        for place, (hook, _) in enumerate(itertools.groupby(hooks)):  # a hook that covers several versions runs once
             if hook.takes_before:
                 hook.function(document, ctx, Before(previous.document, document if place else None))
             else:
@@ -84,7 +84,7 @@ def upgrade(
     outcome = instance.run_channel(program.upgrade_channel(run_all), invocation)
     if outcome.code is not Code.OK:
         return None, outcome if outcome.code is Code.FAILED else _refused(invocation, _ended(outcome), outcome.steps)
-    # Fields that carry over are no tracked writes, but replicas must agree on them: the chain gets a digest of all state.
+    # Carried-over fields are not tracked writes, but replicas must agree on them, so the chain gets a digest of the state.
     outcome.writes = hashlib.blake2b(instance.dump(), digest_size=STATE_DIGEST_BYTES).digest()
     outcome.changes = None
     outcome.change_bytes = 0
@@ -92,7 +92,7 @@ def upgrade(
 
 
 def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> DocumentProgram:
-    """The old code, but what it loads has the classes of the new code where they fit."""
+    """Return a copy of the old program that loads values as instances of the new code's classes, where they are compatible."""
     declaration = copy.copy(before.declaration)
     hooked = {record for since, record in after.declaration.record_upgrades if since == declaration.version}
     declaration.fields = Renewal(after.classes, hooked, after.declaration.semantics).fields(declaration.fields)
@@ -102,7 +102,7 @@ def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> Docume
 
 
 def _ended(outcome: Outcome) -> str:
-    """Why hooks did not end in OK, for operators."""
+    """Explain to operators why the hooks did not succeed."""
     told = canonical_json.decode(outcome.answer)
     if outcome.code is Code.BUDGET:
         return f"the hook exceeded its budget of {told.get('limit', 'steps')}\n{outcome.error}"
@@ -110,8 +110,9 @@ def _ended(outcome: Outcome) -> str:
 
 
 def _refused(invocation: Invocation, why: str, steps: int = 0) -> Outcome:
-    """The outcome of an upgrade that is not possible. The document stays as it is. Where a hook is missing, the deployment
-    was refused, unless this version was forgotten by then.
+    """Return the outcome of an upgrade that cannot be performed. The document is unchanged.
+
+    A missing hook normally causes the deployment to be rejected, unless the old version had already been forgotten.
     """
     error_id = error_id_of(invocation)
     answer = canonical_json.encode({"error_id": error_id})

@@ -205,7 +205,7 @@ def test_a_document_that_cannot_be_created_is_told_by_its_cause() -> None:
         def __init__(self) -> None:
             self.first = random.random()  # noqa: TID251 - the mistake
 
-    assert broken(Unknown) == "create: InvalidPayload: construct knows no 'size'"
+    assert broken(Unknown) == "create: InvalidPayload: construct has no parameter 'size'"
     assert broken(Chance).startswith("Chance: it uses random.random: use me.random")
 
 

@@ -189,7 +189,7 @@ def test_fields_are_declared_by_mixins_too_and_the_last_declaration_counts(stage
     ("line", "told"),
     [
         ("log = field.public()", ":4: annotation: log has no type"),
-        ("def __init__(self): self.log = []", ":4: construct: __init__ does not run"),
+        ("def __init__(self): self.log = []", ":4: construct: __init__ is never called"),
         ("title = 'constant'", ":4: annotation: title has no type"),
     ],
 )

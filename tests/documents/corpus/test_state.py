@@ -463,9 +463,7 @@ def test_records_that_change_only_before_they_are_stored_may_be_in_many_places(s
 
 @pytest.mark.parametrize("line", PLAIN.strip().splitlines())
 def test_where_the_source_says_so_the_deployment_is_refused(line: str) -> None:
-    with pytest.raises(
-        InvalidBundle, match=r"stored-twice: this leaves one object in (players|best|team) and in (best|team|players|sides)"
-    ):
+    with pytest.raises(InvalidBundle, match=r"stored-twice: .* both (players|best|team) and (best|team|players|sides)"):
         in_documents([line if "return" in line else f"{line}; return 1"])
 
 
@@ -488,6 +486,6 @@ def test_state_does_what_python_does() -> None:
 
 
 def test_the_reference_has_the_size_of_the_corpus() -> None:
-    found = re.search(r"(\d+) idioms on lists", REFERENCE.read_text())
+    found = re.search(r"(\d+) idioms on", REFERENCE.read_text())
     assert found is not None
     assert int(found[1]) <= len(LINES), "the corpus has lost something"

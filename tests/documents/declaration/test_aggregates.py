@@ -49,9 +49,9 @@ def test_a_feed_has_nothing_that_only_older_code_knows() -> None:
 @pytest.mark.parametrize(
     ("head", "body", "reason"),
     [
-        ("source=Game.result", "games = measure.count()", "does not say who may ask"),
+        ("source=Game.result", "games = measure.count()", "has no gate"),
         ("source=Game.result", "gate = anyone", "has 0 measures"),
-        ("source=Game.score", "gate = anyone", "is no export"),
+        ("source=Game.score", "gate = anyone", "not an export"),
         ("", "gate = anyone", "source="),
         ("source=Game.result", "gate = anyone; one = measure.sum('ratio')", "use Decimal"),
         ("source=Game.result", "gate = anyone; one = measure.sum('player')", "sum cannot use str"),

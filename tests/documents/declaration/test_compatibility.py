@@ -223,22 +223,22 @@ def test_a_field_has_the_value_of_what_it_was_unless_that_is_said_already(old: s
 
 def test_a_misspelt_old_name_is_refused_when_its_value_would_be_lost() -> None:
     old, new = _notes("name: str = 'a'", 1), _notes("title: str = field.public('', was='nmae')", 2)
-    with pytest.raises(InvalidBundle, match="title was no nmae before; correct it: name would be lost"):
+    with pytest.raises(InvalidBundle, match=r"title is renamed from nmae.* name would be lost"):
         check_successor([old], new, clients=old)
 
 
 def test_a_record_of_a_message_may_not_lose_a_field() -> None:
     """What a client still sends would be refused, though what is stored could be read."""
     assert unreadable(of(Pair), of(Narrower)) == ""
-    assert "has no two any more" in unreadable(of(Pair), of(Narrower), wire=True)
+    assert "no longer has two" in unreadable(of(Pair), of(Narrower), wire=True)
 
 
 def test_every_reason_is_named_why_a_record_of_a_message_does_not_fit() -> None:
     assert unreadable(of(Wider), of(Narrower), wire=True) == (
-        "Narrower.one: it was int | None and is int; Narrower has no two, three any more"
+        "Narrower.one: the type changed from int | None to int; Narrower no longer has two, three"
     )
 
 
 def test_records_and_frozen_classes_of_the_same_members_are_sent_alike() -> None:
     assert unreadable(of(Narrower), of(Rules), wire=True) == ""
-    assert unreadable(of(Rules), of(Pair), wire=True) == "Pair.two has no default any more"
+    assert unreadable(of(Rules), of(Pair), wire=True) == "Pair.two no longer has a default"

@@ -94,14 +94,14 @@ GO = "def go(self, ctx: Command) -> None: ..."
 @pytest.mark.parametrize(
     ("body", "told"),
     [
-        (f"@on.message\n@on.message\n{GO}", "decorators: @on.message is there twice"),
+        (f"@on.message\n@on.message\n{GO}", "decorators: @on.message is applied twice"),
         (f"@on.http('/a')\n@on.http('/a')\n{GO}", "http-route: POST /a is taken by go already"),
-        (f"@on.upgrade(since=1)\n@on.upgrade(since=1)\n{GO}", "upgrade: there are two hooks since 1"),
-        (f"@read.http('/a')\n@on.http('/a')\n{GO}", "decorators: @on.http and @read.http cannot be one function"),
+        (f"@on.upgrade(since=1)\n@on.upgrade(since=1)\n{GO}", "upgrade: there are two upgrade hooks with since=1"),
+        (f"@read.http('/a')\n@on.http('/a')\n{GO}", "decorators: @on.http and @read.http cannot decorate the same function"),
         (f"@plain\n@on.message\n{GO}", "decorators: another decorator of go hides"),
         (f"@on.message\n@plain\n@on.alarm\n{GO}", "decorators: another decorator of go hides"),
         ("@property\n@read.view\ndef go(self) -> int: return 1", "decorators: another decorator of go hides"),
-        ("@read.view\n@property\ndef go(self) -> int: return 1", "load: TypeError: @read.view marks functions"),
+        ("@read.view\n@property\ndef go(self) -> int: return 1", "load: TypeError: @read.view can only decorate a function"),
     ],
 )
 def test_decorators_that_contradict_or_hide_each_other_are_refused_with_their_line(body: str, told: str) -> None:

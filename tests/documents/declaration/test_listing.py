@@ -43,8 +43,8 @@ def test_nobody_lists_documents_unless_their_class_says_so(rule: str, admitted: 
 @pytest.mark.parametrize(
     ("rule", "reason"),
     [
-        ("    listing = anyone" + STAFF.format("True"), "two functions say who may list"),
-        (STAFF.format("True").replace(", who: Principal", ""), "it takes .self, who: Principal."),
+        ("    listing = anyone" + STAFF.format("True"), "two listing policies"),
+        (STAFF.format("True").replace(", who: Principal", ""), "must be .self, who: Principal."),
     ],
 )
 def test_a_rule_that_cannot_work_is_refused(rule: str, reason: str) -> None:

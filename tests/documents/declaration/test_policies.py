@@ -124,9 +124,9 @@ MISFITS = {
     "not marked as one": "class Sub(Base):\n" + policy("bob", decorator=""),
     "not a function": "class Sub(Base):\n    may = False\n",
     "is not a function": "class Sub(Base):\n" + policy("bob", decorator="@staticmethod"),
-    "other parameters": "class Sub(Base):\n" + policy("bob").replace("self, who", "self, row: Row, who"),
-    "also names Base.may": "class Sub(Base):\n" + policy("bob") + "    more: str = field.visible(Base.may, '')\n",
-    "unclear whether": "class Middle(Base):\n    other = Base.may\nclass Sub(Middle):\n" + policy("bob", "other"),
+    "different parameters": "class Sub(Base):\n" + policy("bob").replace("self, who", "self, row: Row, who"),
+    "also refers to Base.may": "class Sub(Base):\n" + policy("bob") + "    more: str = field.visible(Base.may, '')\n",
+    "its alias": "class Middle(Base):\n    other = Base.may\nclass Sub(Middle):\n" + policy("bob", "other"),
 }
 
 
@@ -178,7 +178,7 @@ def test_an_override_that_cannot_decide_is_refused_and_widens_nothing_in_deploye
     assert Subject(BASE + MISFITS[reason], format=3).admitted("field")["field"] in ("", "bob")
 
 
-@pytest.mark.parametrize(("format", "exposures"), [(FORMAT, []), (3, ["other documents that add to likes are told its sum"])])
+@pytest.mark.parametrize(("format", "exposures"), [(FORMAT, []), (3, ["other documents that add to likes receive its sum"])])
 def test_a_hidden_tally_of_deployed_code_is_reported(format: int, exposures: list[str]) -> None:
     source = IMPORTS + "class Sub(Document):\n    gate = anyone\n    likes: Tally = field.private(add=anyone)\n"
     assert Subject(source, format).program.declaration.exposures == exposures

@@ -61,32 +61,32 @@ WITHHELD = {
         "class Note(Record):\n    owner: str = ''\n    row: Row = field.visible(Row.is_owner, Row('secret'))\n" + HOLDS_NOTE,
         "with a Note as `self`",
     ),
-    "row without a viewer": (SUB + RULE.format("row: Row") + TEXT, "gets the viewer"),
+    "row without a viewer": (SUB + RULE.format("row: Row") + TEXT, "must be the viewer"),
     "unmarked override of anyone": (HOOK + CHILD + policy("ann", decorator=""), "not marked as one"),
 }
 """Classes that would show bob a secret, with the reason for their refusal. Deployed code no longer shows it."""
 REPORTED = WITHHELD | {
-    "row last": (SUB + RULE.format("user: User, row") + ROWS, "gets the viewer"),
-    "row last, in strings": (SUB + RULE.format("user: 'User | None', row") + ROWS, "gets the viewer"),
-    "row last in an override": (BASE + RULE.format("row, who") + ROWS + CHILD + RULE.format("who, row"), "gets the viewer"),
+    "row last": (SUB + RULE.format("user: User, row") + ROWS, "must be the viewer"),
+    "row last, in strings": (SUB + RULE.format("user: 'User | None', row") + ROWS, "must be the viewer"),
+    "row last in an override": (BASE + RULE.format("row, who") + ROWS + CHILD + RULE.format("who, row"), "must be the viewer"),
     "policy named gate": (ENTER + policy("ann") + "    gate = may\n", "not marked as the gate"),
     "method named gate": (ENTER + policy("ann", "gate", ""), "not marked as the gate"),
     "property": (SUB + MASK, "overrides a field"),
     "property of a record": ("class Note(Row):\n" + MASK + HOLDS_NOTE, "overrides a field"),
-    "bare annotation": (SUB + "    owner: str\n", "has no marker here"),
+    "bare annotation": (SUB + "    owner: str\n", "no visibility marker"),
     **{
-        f"who: {kind}": (SUB + VIEW.format(f"who: {kind}"), "would choose `who`")
+        f"who: {kind}": (SUB + VIEW.format(f"who: {kind}"), "could choose `who`")
         for kind in ("User", "Annotated[Principal, 'viewer']", "Principal | None", "str")
     },
 }
 WARNED = {
-    "namesake, field": (namesakes("", PAGE) + MIXED, "for its own use"),
-    "namesake, handler": (namesakes("", TELL.format("@on.message(allow=may)")) + MIXED, "for its own use"),
+    "namesake, field": (namesakes("", PAGE) + MIXED, "uses its own"),
+    "namesake, handler": (namesakes("", TELL.format("@on.message(allow=may)")) + MIXED, "uses its own"),
     "namesake, view": (
         namesakes("", VIEW.format("who: Principal").replace("''", "str(self.may(who))")) + MIXED,
-        "for its own use",
+        "uses its own",
     ),
-    "namesake, record": (namesakes("(Record)", PAGE) + "class Note(Wiki, Payroll):\n    pass\n" + HOLDS_NOTE, "its own use"),
+    "namesake, record": (namesakes("(Record)", PAGE) + "class Note(Wiki, Payroll):\n    pass\n" + HOLDS_NOTE, "uses its own"),
     "dropped allow": (
         BASE + TELL.format("@on.message(allow=Open.is_owner)") + CHILD + TELL.format("@on.message"),
         "drops the policy is_owner",
@@ -160,8 +160,8 @@ def hearers(subject: Subject) -> list[str]:
 @pytest.mark.parametrize(
     ("parameters", "to", "reason"),
     [
-        ("who: Principal, event: Rang", "self.may", "gets the viewer"),
-        ("viewer, strict=True", "self.may", "gets the viewer"),
+        ("who: Principal, event: Rang", "self.may", "must be the viewer"),
+        ("viewer, strict=True", "self.may", "must be the viewer"),
         ("who", "Row.is_owner", "as `self`"),
     ],
 )

@@ -75,7 +75,7 @@ def test_only_documents_with_the_field_have_the_part() -> None:
 )
 def test_code_that_reads_it_is_refused_at_deployment(handler: str, kind: str) -> None:
     """Handlers run on every replica and in replay, where nobody is connected; a view of it were no function of the state."""
-    with pytest.raises(InvalidBundle, match="presence: cursors is what connections show each other, and is in no log"):
+    with pytest.raises(InvalidBundle, match="presence: cursors is a Presence field"):
         loaded(SOURCE + f"\n    @{handler}:\n        return len(self.cursors)\n")
 
 
@@ -88,19 +88,19 @@ def test_code_that_reads_it_by_another_way_fails_when_it_runs() -> None:
     instance.run(Invocation("", b"{}", ALICE, 0, bytes(32), 1))
     outcome = instance.run(Invocation("look", b"{}", ALICE, 0, bytes(32), 2))
     assert outcome.code is Code.FAILED
-    assert "a document's code cannot see it" in outcome.error
+    assert "is a Presence field" in outcome.error
 
 
 @pytest.mark.parametrize(
     ("written", "why"),
     [
-        ("Presence[Cursor] = field.private()", "nobody would see cursors"),
-        ("Presence[Cursor]", "nobody would see cursors"),
-        ("Presence[int] = field.public()", "says nothing of what connections show"),
-        ("Presence = field.public()", "says nothing of what connections show"),
-        ("Presence[Cursor] = field.public(3)", "has an option of a field of the state"),
-        ("Presence[Cursor] = field.visible(join)", "visible by something else than a policy"),
-        ("Presence[Cursor] = field.public()\n    more: Presence[Cursor] = field.public()", "there are two Presence fields"),
+        ("Presence[Cursor] = field.private()", "no viewer could see cursors"),
+        ("Presence[Cursor]", "no viewer could see cursors"),
+        ("Presence[int] = field.public()", "does not specify a Record"),
+        ("Presence = field.public()", "does not specify a Record"),
+        ("Presence[Cursor] = field.public(3)", "only to state fields"),
+        ("Presence[Cursor] = field.visible(join)", "not a valid policy"),
+        ("Presence[Cursor] = field.public()\n    more: Presence[Cursor] = field.public()", "only one Presence field"),
     ],
 )
 def test_what_can_not_be_declared(written: str, why: str) -> None:

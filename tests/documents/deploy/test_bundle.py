@@ -128,7 +128,7 @@ def test_a_file_is_python_by_its_name(tmp_path: Path) -> None:
     plain.write_text(DOCUMENT)
     assert found == bundle.from_path(plain)
     assert BundleLoader().load(found.encode()).schema()
-    with pytest.raises(InvalidBundle, match=r"game\.py\.txt is no Python file by its name: call it game\.py$"):
+    with pytest.raises(InvalidBundle, match=r"game\.py\.txt .* rename it to game\.py$"):
         bundle.from_path(text)
 
 
@@ -389,12 +389,12 @@ def test_a_file_that_hides_the_package_is_named(tmp_path: Path) -> None:
     old.write_text(DOCUMENT)
     for content in ("X = 1\n", "from moot.client import connect\n"):
         other.write_text(content)
-        with pytest.raises(InvalidBundle, match=r"; give moot\.py another name, because it hides the package moot$"):
+        with pytest.raises(InvalidBundle, match=r"; rename moot\.py"):
             loaded_from(stage)
-    with pytest.raises(InvalidBundle, match=r"; import from moot, or give cluster\.py another name$"):
+    with pytest.raises(InvalidBundle, match=r"; import from moot, or rename cluster\.py$"):
         loaded_from(old)
 
 
 def test_a_file_that_is_gone_is_told_as_that(tmp_path: Path) -> None:
-    with pytest.raises(InvalidBundle, match=r"^there is no .*stage\.py$"):
+    with pytest.raises(InvalidBundle, match=r"stage\.py does not exist$"):
         bundle.from_path(tmp_path / "stage.py")

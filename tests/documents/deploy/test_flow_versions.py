@@ -92,13 +92,14 @@ TWO = "ctx.ask(BOB, 1, str, within=DAY), ctx.ask(BOB, 2, str, within=DAY)"
             ASKS,
             ASKS.replace("answer", "reply"),
             20,
-            'armed: handler flow.answer is gone, and something pending names it; keep the name of its await: `step="answer"`',
+            "armed: handler flow.answer was removed, but pending work still needs it; "
+            'keep the name of its await: `step="answer"`',
         ),
         (
             f"replies = await ctx.all({TWO})",
             f"both = await ctx.all({TWO})".replace("within=DAY", 'within=DAY, step="replies"'),
             20,
-            "armed: no await is called flow.replies any more, and flows wait there; "
+            "armed: the await flow.replies was removed, but flows are suspended at it; "
             'keep the name of its await: `step="replies"`',
         ),
         (f"replies = await ctx.all({TWO})", f'both = await ctx.all({TWO}, step="replies")', 0, ""),
@@ -106,14 +107,14 @@ TWO = "ctx.ask(BOB, 1, str, within=DAY), ctx.ask(BOB, 2, str, within=DAY)"
             ASKS,
             ASKS.replace("str(answer.value)", "str(price)"),
             22,
-            "flow: flows that wait at flow.answer have no price, which the new code reads there; "
-            "set it behind the await, or keep it in a field with a default",
+            "flow: flows suspended at flow.answer have no price, which the new code reads there; "
+            "set it after the await, or keep it in a field with a default",
         ),
         (
             "await ctx.sleep(DAY)\nself.said.append('a')\nawait ctx.sleep(2 * DAY)",
             "await ctx.sleep(DAY)\nawait ctx.sleep(3 * DAY)\nself.said.append('a')\nawait ctx.sleep(2 * DAY)",
             21,
-            "flow: several awaits are called flow.sleep, and they have changed, so nobody knows which one flows wait at; "
+            "flow: several awaits are named flow.sleep and have changed, so it is ambiguous where flows should resume; "
             'give them names: `step="sleep"` for this one',
         ),
         (
@@ -127,7 +128,7 @@ TWO = "ctx.ask(BOB, 1, str, within=DAY), ctx.ask(BOB, 2, str, within=DAY)"
             "answer = await ctx.ask(BOB, 1, str, within=DAY)",
             "await ctx.sleep(DAY, step='answer')",
             21,
-            "flow: flows wait at flow.answer for something else; give the new await another name",
+            "flow: flows suspended at flow.answer await a different operation; give the new await another name",
         ),
     ],
 )
@@ -152,7 +153,7 @@ KEEPS = "receipt = Receipt('r1')\nawait ctx.sleep(DAY)\nself.said.append(repr(re
 
 def test_records_in_variables_are_read_as_those_in_messages(shop: Deploy) -> None:
     simulation = waiting(shop(KEEPS, records=RECEIPT.format("")))
-    with pytest.raises(InvalidBundle, match=r"flow: flows have kept a Receipt: Receipt.cents is new and has no default"):
+    with pytest.raises(InvalidBundle, match=r"flow: suspended flows hold a Receipt: Receipt.cents is new and has no default"):
         simulation.deploy(shop(KEEPS.replace("'r1'", "'r1', 5"), records=RECEIPT.format("    cents: int")))
     simulation.deploy(shop(KEEPS, records=RECEIPT.format("    cents: int = 7")))
     simulation.advance(DAY)
@@ -198,8 +199,8 @@ def test_a_part_that_has_failed_runs_again_as_soon_as_the_document_has_new_code(
 @pytest.mark.parametrize(
     ("body", "why"),
     [
-        (ASKS.replace("str(answer.value)", "str(price)"), "flows that wait at flow.answer have no price"),
-        (ASKS.replace("answer", "reply"), "handler flow.answer is gone"),
+        (ASKS.replace("str(answer.value)", "str(price)"), "flows suspended at flow.answer have no price"),
+        (ASKS.replace("answer", "reply"), "handler flow.answer was removed"),
     ],
 )
 def test_a_document_does_not_go_back_to_code_in_which_its_flows_could_not_go_on(body: str, why: str) -> None:

@@ -39,7 +39,7 @@ def program(entry: str, *changed: str) -> Program:
     [
         (("card", "shown"), "people does not export card"),
         (("name: str", "name: int"), "Card.name: it is int in people and str in rooms"),
-        (("name: str", "full: str"), "Card.name is needed in rooms, and not in people"),
+        (("name: str", "full: str"), "Card.name is required in rooms but missing in people"),
     ],
 )
 def test_both_links_to_an_export_that_does_not_fit_are_named_from_either_side(changed: tuple[str, str], why: str) -> None:
@@ -61,4 +61,4 @@ def test_links_that_fit_and_those_between_other_spaces_are_not_named() -> None:
 
 
 def test_a_link_to_a_space_that_is_not_deployed_is_named() -> None:
-    assert {each.why for each in broken_links("rooms", {"rooms": program("Room")})} == {"no space people is deployed yet"}
+    assert {each.why for each in broken_links("rooms", {"rooms": program("Room")})} == {"space people is not deployed yet"}

@@ -529,8 +529,8 @@ def test_names_that_something_binds_are_accepted() -> None:
         ("math.pi", "write `import math`"),
         ("timedelta(1)", "write `from datetime import timedelta`"),
         ("selv.n", "define it, or correct its spelling"),
-        ("import json", "return values as they are, and take parameters with their types; an HTTP handler has request.json"),
-        ("import zoneinfo", "keep UTC, and let pages show local time, or take the offset as a parameter"),
+        ("import json", "use typed parameters and results, which Moot encodes; in an HTTP handler, use request.json"),
+        ("import zoneinfo", "store UTC and convert it in the client, or take the offset as a parameter"),
     ],
 )
 def test_a_finding_about_a_name_says_where_it_is(body: str, replacement: str) -> None:
@@ -608,7 +608,7 @@ def test_a_refusal_whose_constructor_takes_no_fields_is_refused() -> None:
 def test_a_refusal_that_cannot_bring_its_caller_an_argument_is_refused(parameter: str) -> None:
     source = f"{IMPORTS}class Game:\n    pass\nclass Late(Refused):\n    code = 4\n"
     source += f"    def __init__(self, {parameter}):\n        pass\n"
-    with pytest.raises(InvalidBundle, match=r":6: annotation: Late cannot bring its caller .*; take what callers need of it"):
+    with pytest.raises(InvalidBundle, match=r":6: annotation: Late cannot serialize the parameter"):
         loaded(f"{source}class Stage(Document):\n    gate = anyone\n")
 
 
@@ -633,14 +633,14 @@ def stage(*handlers: str) -> str:
     ("source", "said"),
     [
         ("import time", "document.py:1: ambient-time: module time reads the clock; use ctx.now"),
-        ("import hmac", "which every replica and every log would have; let a program in front"),
+        ("import hmac", "in every log; verify signatures in a proxy"),
         (stage("on.message | go(self, ctx: Command) -> str | str(ctx.now())"), "write ctx.now without parentheses"),
         (stage("on.message | go(self, ctx) -> None | None"), "annotate ctx"),
-        (stage("read.view | go(self) -> str | str(ctx.now)"), "only write handlers take it"),
+        (stage("read.view | go(self) -> str | str(ctx.now)"), "only @on handlers receive it"),
         (stage("read.view | go(self, ctx: Command) -> int | 1"), "only write handlers have a Command"),
         (
             stage("read.view | go(self) -> int | 1", "on.message | go(self, ctx: Command) -> None | None"),
-            "document.py:5: handler: another go in line 8 takes its place",
+            "document.py:5: handler: go is redefined on line 8",
         ),
     ],
 )

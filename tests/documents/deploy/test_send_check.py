@@ -46,8 +46,8 @@ def program(entry: str, *changed: str) -> Program:
     [
         (("note", "write"), "journals has no message note"),
         (("price: int, text", "price: bool, text"), "price: it is int in shops and bool in journals"),
-        (("price: int, text", "cents: int, text"), "journals takes no price"),
-        (('text: str = ""', "text: str"), "journals needs text"),
+        (("price: int, text", "cents: int, text"), "journals has no parameter price"),
+        (('text: str = ""', "text: str"), "journals requires text"),
         (("price: int, text", "price: Decimal, text"), ""),
         ((', text: str = ""', ""), ""),
     ],
@@ -60,7 +60,7 @@ def test_messages_that_do_not_fit_are_named_from_either_side(changed: tuple[str,
 
 
 def test_a_message_to_a_space_that_is_not_deployed_is_named() -> None:
-    assert {each.why for each in broken_messages("shops", {"shops": program("Shop")})} == {"no space journals is deployed yet"}
+    assert {each.why for each in broken_messages("shops", {"shops": program("Shop")})} == {"space journals is not deployed yet"}
 
 
 def test_what_other_classes_of_the_same_file_send_does_not_count() -> None:
@@ -92,7 +92,7 @@ class Sender(Document, space="senders"):
     newer = source.replace("text: str", "text: str\n    stamp: str | None = None")
     old, new = [{name: loaded(code, entry=f"document:{entry}") for name, entry in CLASSES.items()} for code in (source, newer)]
     (told,) = broken_messages("senders", {"senders": new["senders"], "boxes": old["boxes"]})
-    assert told.why == "letter: Letter has stamp only in senders: messages that set it are refused until boxes has it"
+    assert told.why == "letter: Letter has stamp only in senders: messages that set it are rejected until boxes has it"
     assert broken_messages("boxes", {"senders": old["senders"], "boxes": new["boxes"]}) == []
 
 

@@ -45,7 +45,7 @@ def test_the_names_of_the_author_stay_in_findings_about_versions() -> None:
     new = built(version=2, fields={"Text": {"type": "Decimal", "default": "0"}})
     with pytest.raises(InvalidBundle) as refused:
         check_successor([old], new, clients=old)
-    assert "message Blob is gone" in refused.value.message
+    assert "message Blob was removed" in refused.value.message
     assert "field Text: the type changed from table(Table) to decimal;" in refused.value.message
 
 

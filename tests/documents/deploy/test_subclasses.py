@@ -45,7 +45,7 @@ def load(line: str) -> DocumentProgram:
 )
 def test_a_subclass_in_a_field_is_refused(line: str) -> None:
     place = CANVAS.count("\n") + 1
-    with pytest.raises(InvalidBundle, match=rf"canvas.py:{place}: subclass: \w+ holds Shape, and Circle derives from it"):
+    with pytest.raises(InvalidBundle, match=rf"canvas.py:{place}: subclass: \w+ .* Shape .* subclass Circle"):
         load(line)
     load(line.replace("Circle", "Shape"))
 

@@ -111,13 +111,13 @@ def test_without_being_named_it_is_not_available(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("vendor", "told"),
     [
-        ('["shapes==1.3"]', r"shapes 1\.2 is installed, and 1\.3 is named"),
+        ('["shapes==1.3"]', r"shapes 1\.2 is installed, but 1\.3 is required"),
         ('["missing"]', "missing is not installed here"),
-        ('["shapes>1"]', "is no name like"),
-        ('"shapes"', "is a list of names"),
+        ('["shapes>1"]', "not a requirement"),
+        ('"shapes"', "must be a list"),
         ('["quick"]', "is not pure Python: it has quick/fast.so"),
         ('["linked"]', "an editable installation cannot be vendored"),
-        ('["shop"]', r"shop/__init__\.py is in the package and in shop"),
+        ('["shop"]', r"shop/__init__\.py .* the package and shop"),
         ("[", "cannot be read"),
     ],
 )

@@ -81,11 +81,11 @@ HOOKED = [
     ("a: int = 0", "a: str = ''", "field a: the type changed from int to str", 15),
     ("a: int | None = None", "a: int = 0", "field a: the type changed from int | None to int", 15),
     ("a: int = 0", "a: int = 0\nb: str", "field b is new and has no default", 16),
-    ("a: int = 0", "b: str = field.private(was='c')", "field b was no c before", 15),
+    ("a: int = 0", "b: str = field.private(was='c')", "field b is renamed from c", 15),
     ("a: list[int]", "a: list[str]", "field a: the type changed from int to str", 15),
     ("a: Table[Bid]", "a: Table[Bid] = field.private(key='who')", "field a: the key of its rows changed", 15),
     ("a: Literal['x', 'y'] = 'x'", "a: Literal['x'] = 'x'", "no longer has", 15),
-    ("a: int = 0", "b: int = field.private(0, was='a')\nc: int = field.private(0, was='a')", "two fields were a", 16),
+    ("a: int = 0", "b: int = field.private(0, was='a')\nc: int = field.private(0, was='a')", "are renamed from a", 16),
 ]
 
 
@@ -207,7 +207,9 @@ def test_a_stored_value_stays_the_same_member_of_its_enum(field: str) -> None:
 def test_an_argument_stays_the_same_member_of_its_enum(kind: str) -> None:
     handler = f"@on.{kind}\ndef go(self, ctx: Command, a: Phase) -> None: pass"
     message = refusal(program(handler, head=PHASES), program(handler, 2, IN_THE_MIDDLE))
-    assert "message: go.a: 2 was Phase.DONE and is Phase.PAUSED; keep its type and values, or deploy with --force" in message
+    assert (
+        "message: go.a: 2 changed from Phase.DONE to Phase.PAUSED; keep its type and values, or deploy with --force" in message
+    )
 
 
 GO = "@on.message\ndef go(self, ctx: Command, a: int, b: str = '') -> None: pass"
@@ -216,11 +218,11 @@ GO = "@on.message\ndef go(self, ctx: Command, a: int, b: str = '') -> None: pass
 @pytest.mark.parametrize(
     ("new", "told"),
     [
-        ("", "channel go is gone"),
-        (GO.replace("a: int, ", ""), "go takes no a any more"),
-        (GO.replace("a: int", "a: str"), "go.a: it was int and is str"),
-        (GO.replace("b: str = ''", "b: str"), "go needs b now"),
-        (GO.replace("a: int", "a: int, c: int"), "go needs c now"),
+        ("", "channel go was removed"),
+        (GO.replace("a: int, ", ""), "go no longer takes a"),
+        (GO.replace("a: int", "a: str"), "go.a: the type changed from int to str"),
+        (GO.replace("b: str = ''", "b: str"), "go now requires b"),
+        (GO.replace("a: int", "a: int, c: int"), "go now requires c"),
     ],
 )
 def test_messages_of_the_version_before_must_be_accepted_unless_forced(new: str, told: str) -> None:
@@ -242,7 +244,7 @@ def test_a_hook_for_one_version_does_not_serve_documents_of_another() -> None:
 def test_a_pending_call_of_a_handler_that_is_gone_refuses_the_deployment() -> None:
     before = program(GO)
     after = program("", 2)
-    with pytest.raises(InvalidBundle, match="handler go is gone, and something pending names it"):
+    with pytest.raises(InvalidBundle, match="handler go was removed"):
         check_successor([before], after, armed=["go"])
     check_successor([before], after, armed=[])
 
@@ -261,9 +263,9 @@ def test_a_field_that_may_be_renamed_is_named_with_what_to_write() -> None:
     refused = values_lost([old], new, ["title", "Bid.cents"])
     assert refused is not None
     record, field = refused.message.splitlines()
-    assert record.startswith("note.py:7: upgrade: Bid.cents ends")
+    assert record.startswith("note.py:7: upgrade: Bid.cents was removed")
     assert 'write was="cents" on Bid.price;' in record
-    assert field.startswith("note.py:16: upgrade: title ends")
+    assert field.startswith("note.py:16: upgrade: title was removed")
     assert 'write was="title" on headline;' in field
     assert values_lost([old], new, []) is None
 
@@ -308,8 +310,8 @@ def test_every_handler_still_takes_the_members_that_clients_know(by: str, taken:
     seconds = "    seconds: int = 60\n"
     lost = refusal(before, program(body, 2, head.replace(seconds, "")))
     assert lost.startswith("note.py:")
-    assert "Rules has no seconds any more" in lost
-    assert "Rules.seconds has no default any more" in refusal(before, program(body, 2, head.replace(" = 60", "")))
+    assert "Rules no longer has seconds" in lost
+    assert "Rules.seconds no longer has a default" in refusal(before, program(body, 2, head.replace(" = 60", "")))
     check_successor([before], program(body, 2, head.replace(seconds, f"{seconds}    more: int = 0\n")), clients=before)
 
 
@@ -317,8 +319,8 @@ def test_a_constructor_takes_what_was_enough_before() -> None:
     alone = "a: int = 0"
     taking = f"{alone}\n@on.construct\ndef play(self, ctx: Command, b: int) -> None: pass"
     without = loaded(f"{HEAD}class Note(Document):\n    gate = anyone\n    a: int = 0", name="note")
-    assert "construct needs b now" in refusal(without, program(taking, 2))
-    assert "construct takes no b any more" in refusal(program(taking), without)
+    assert "construct now requires b" in refusal(without, program(taking, 2))
+    assert "construct no longer takes b" in refusal(program(taking), without)
 
 
 @pytest.mark.parametrize(

@@ -207,10 +207,10 @@ def test_hashing_is_paid_for(stage: Staged) -> None:
             "an Enum, a Literal of strings, or a tuple of these, not Blob",
         ),
         ("rows: Table[Row] = field.public(key='picture')", "the key 'picture' must be one of str, int, Decimal, date"),
-        ("shown: Presence[Row] = field.public()", "Row has a blob, and what connections show is kept nowhere"),
+        ("shown: Presence[Row] = field.public()", "Row contains a blob"),
         (
             "@read.view\n    def like(self, picture: Blob) -> int:\n        return 1",
-            "blob: parameter picture: a view cannot be",
+            "blob: parameter picture: a view cannot take",
         ),
         (
             "@on.alarm\n    def ring(self, ctx: Command, rows: list[Row]) -> None:\n        pass",

@@ -164,7 +164,7 @@ def test_code_of_format_1_cannot_declare_newer_types(annotation: str) -> None:
 @pytest.mark.parametrize(
     ("lines", "told"),
     [
-        ("    def __init__(self) -> None:\n        self.names = ['ann']", "construct: __init__ does not run"),
+        ("    def __init__(self) -> None:\n        self.names = ['ann']", "construct: __init__ is never called"),
         ("    count = field.public(0)", "annotation: count has no type"),
         (
             "    title = ''\n\n    @on.message\n    def go(self, ctx: Command) -> None:\n        self.title = 'x'",

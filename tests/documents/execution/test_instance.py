@@ -37,7 +37,7 @@ def test_construct_must_set_every_field_without_a_default(stage: Callable[..., A
     document.instance = fresh
     outcome = document.create()
     assert outcome.code is Code.FAILED
-    assert "construct left without a value: name, number" in outcome.error
+    assert "construct did not initialize these fields: name, number" in outcome.error
 
 
 def test_a_refused_construction_leaves_nothing(stage: Callable[..., Any]) -> None:
@@ -95,9 +95,9 @@ def test_what_an_author_writes_can_be_sent_also_with_half_a_character(stage: Cal
     [
         (
             "while True:\n    self.title += 'x'",
-            ["document.py, line 10, in go", "BudgetExceeded: the limit of steps was reached: 500"],
+            ["document.py, line 10, in go", "BudgetExceeded: the steps limit was reached: 500"],
         ),
-        ("return 'x' * 300", ["BudgetExceeded: the limit of answer was reached: 256"]),
+        ("return 'x' * 300", ["BudgetExceeded: the answer limit was reached: 256"]),
     ],
 )
 def test_operators_are_told_which_line_reached_which_limit(handler: Handler, body: str, told: list[str]) -> None:
@@ -481,7 +481,7 @@ def test_a_fault_stands_even_if_a_finally_block_ends_with_something_else(
     monkeypatch.setattr(Principal, "parse", breaks)
     if place == "view":
         document.view(place)
-        assert "limit of memory" in document.instance.read_failures()[0].error
+        assert "memory limit" in document.instance.read_failures()[0].error
     else:
         with pytest.raises(ApplyHalted):
             document.run("go", sender=place)

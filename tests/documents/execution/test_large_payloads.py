@@ -66,10 +66,10 @@ def test_the_budget_ends_a_command_before_its_values_are_converted() -> None:
 
 def test_the_leader_refuses_what_no_budget_can_pay_for() -> None:
     limits = Limits(steps_max=STEPS - 1)
-    with pytest.raises(TooLarge, match=r"reading them takes 6,007 steps, and a command has 6,006: send it in parts"):
+    with pytest.raises(TooLarge, match=r"6,007 steps, .* 6,006"):
         loaded(SOURCE, format=3).check_sent("take", PAYLOAD, limits)
     assert loaded(SOURCE, format=2).check_sent("take", PAYLOAD, limits) == PAYLOAD
-    with pytest.raises(TooLarge, match="send it in parts"):  # also in a spelling that is converted first
+    with pytest.raises(TooLarge, match="steps"):  # also in a spelling that is converted first
         loaded(SOURCE, format=3).check_sent("take", PAYLOAD.replace(b"1", b"1.0"), limits)
 
 

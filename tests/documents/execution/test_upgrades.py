@@ -150,7 +150,7 @@ def test_hooks_chain_from_the_documents_version_on() -> None:
     ("body", "code", "told"),
     [
         ("self.name = str(1 // 0)", Code.FAILED, "ZeroDivisionError"),
-        ("self.stars = 9\n                pass", Code.FAILED, "left without a value: owner"),
+        ("self.stars = 9\n                pass", Code.FAILED, "did not initialize these fields: owner"),
         ("while True: self.stars += 1", Code.FAILED, "exceeded its budget of steps"),
         ("before.name = 'x'", Code.FAILED, "cannot be changed"),
         ("before.lost", Code.FAILED, "no field 'lost'"),
@@ -411,16 +411,16 @@ _EQUAL = program(FIRST), program(FIRST.replace("version=1", "version=2"))
 @pytest.mark.parametrize(
     ("hook", "told"),
     [
-        ("@on.upgrade(since=2)\n    def lead(self, ctx: Command) -> None: pass", "no upgrade since 2"),
-        ("@on.upgrade(since=1)\n    def lead(self) -> None: pass", "an upgrade hook takes"),
-        ("@on.upgrade(since=1)\n    def lead(self, ctx: Command, x: int) -> None: pass", "an upgrade hook takes"),
-        ("@on.upgrade(since=1)\n    def lead(self, ctx: Command) -> int: return 1", "an upgrade hook takes"),
+        ("@on.upgrade(since=2)\n    def lead(self, ctx: Command) -> None: pass", "from since=2"),
+        ("@on.upgrade(since=1)\n    def lead(self) -> None: pass", "an upgrade hook must take"),
+        ("@on.upgrade(since=1)\n    def lead(self, ctx: Command, x: int) -> None: pass", "an upgrade hook must take"),
+        ("@on.upgrade(since=1)\n    def lead(self, ctx: Command) -> int: return 1", "an upgrade hook must take"),
         (
             "@on.upgrade(since=1)\n    def a(self, ctx: Command) -> None: pass\n"
             "    @on.upgrade(since=1)\n    def b(self, ctx: Command) -> None: pass",
-            "two hooks since 1",
+            "two upgrade hooks with since=1",
         ),
-        ("@on.upgrade(since=1, record=Row)\n    def lead(self, ctx: Command) -> Row: pass", "a hook for a record takes"),
+        ("@on.upgrade(since=1, record=Row)\n    def lead(self, ctx: Command) -> Row: pass", "a record hook must take"),
     ],
 )
 def test_a_hook_that_can_not_be_is_refused(hook: str, told: str) -> None:

@@ -36,7 +36,7 @@ def test_the_samples_follow_one_another_and_a_document_goes_through_them() -> No
     first, second, third = samples("Note")
     check_successor([first], second, clients=first)
     check_successor([second], third, clients=None)
-    with pytest.raises(InvalidBundle, match="channel rename is gone"):
+    with pytest.raises(InvalidBundle, match="channel rename was removed"):
         check_successor([second], third, clients=second)
     instance = filled(first, "rename", b'{"name":"two words"}')
     code = first

@@ -45,7 +45,7 @@ def test_the_constructor_runs_with_its_defaults_and_the_gate_is_asked_of_what_it
 
 
 def test_a_constructor_that_needs_a_parameter_is_refused_at_deployment() -> None:
-    with pytest.raises(InvalidBundle, match=r"on-missing: who comes to a missing document brings no size"):
+    with pytest.raises(InvalidBundle, match=r"on-missing: .* no argument for size"):
         loaded(SOURCE.replace("size: int = 3", "size: int"))
 
 

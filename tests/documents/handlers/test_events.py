@@ -221,5 +221,5 @@ def test_the_schema_tells_the_events_with_their_fields(stage: Callable[..., Any]
 def test_an_event_that_hides_something_of_itself_is_refused_at_deployment() -> None:
     """Everybody who is told of an event is told all of it; a field that says otherwise would be a promise that is not kept."""
     hiding = SOURCE.replace("    face: int\n", "    face: int\n    seed: int = field.private(0)\n", 1)
-    with pytest.raises(InvalidBundle, match=r"event: Rolled hides something of itself"):
+    with pytest.raises(InvalidBundle, match=r"event: Rolled has non-public fields"):
         loaded(hiding)

@@ -281,8 +281,8 @@ def test_a_fork_is_woken_like_its_original() -> None:
 @pytest.mark.parametrize(
     ("declared", "reason"),
     [
-        ("@on.link(Person.card)", "names no link of this class"),
-        ("@on.link", "names no link of this class"),
+        ("@on.link(Person.card)", "must name a link"),
+        ("@on.link", "must name a link"),
         ("@on.link(cards)", "there are two handlers for cards"),
     ],
 )
@@ -341,9 +341,9 @@ def test_an_export_is_nothing_for_those_whom_its_policy_refuses_and_when_it_is_t
 @pytest.mark.parametrize(
     ("declared", "reason"),
     [
-        ("link(Person.name, key=lambda self: 'ann')", "is no export"),
-        ("link(Person.change, key=lambda self: 'ann')", "is no export"),
-        ("link(Person.card, key='ann')", "what says which document is meant is a str; write a function"),
+        ("link(Person.name, key=lambda self: 'ann')", "not an export"),
+        ("link(Person.change, key=lambda self: 'ann')", "not an export"),
+        ("link(Person.card, key='ann')", "must be a function, not a str"),
     ],
 )
 def test_a_link_to_something_else_is_refused(declared: str, reason: str) -> None:
@@ -376,17 +376,17 @@ def test_an_error_of_what_a_key_function_returns_has_its_line() -> None:
 
 
 def test_a_link_that_is_refused_is_no_mistake_of_its_handler() -> None:
-    with pytest.raises(InvalidBundle, match="card: what it links to is no export") as refused:
+    with pytest.raises(InvalidBundle, match=r"card: .* not an export") as refused:
         program("Room", TOLD.replace("card = link(Person.card", "card = link(Person.change"))
-    assert "names no link" not in str(refused.value)
+    assert "must name a link" not in str(refused.value)
 
 
 @pytest.mark.parametrize(
     ("keys", "said"),
     [
-        ("key=lambda self: 0", "a text or a Principal, not int"),
-        ("keys=lambda self: 'ann'", "for one document use `link`"),
-        ("keys=lambda self: [str(n) for n in range(257)]", "the limit of links was reached: 256"),
+        ("key=lambda self: 0", "Principal, not int"),
+        ("keys=lambda self: 'ann'", "use `link`"),
+        ("keys=lambda self: [str(n) for n in range(257)]", "links limit was reached: 256"),
     ],
 )
 def test_what_names_no_documents_says_why(keys: str, said: str) -> None:

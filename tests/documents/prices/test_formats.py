@@ -112,7 +112,7 @@ def test_a_runaway_over_the_state_uses_up_the_budget(statement):
     ],
 )
 def test_a_handler_cannot_change_a_class_or_function(statement):
-    assert "changes what all documents share" in second(statement, 4).error
+    assert "that all documents share" in second(statement, 4).error
     assert second(statement, 3).code is Code.OK
 
 

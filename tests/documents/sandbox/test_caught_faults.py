@@ -380,11 +380,11 @@ def test_what_runs_after_a_fault_can_not_hide_it(
     document = stage(HIDDEN_IN.format(textwrap.indent(HIDING[name], "    ")))
     monkeypatch.setattr(Text, "__init__", run_out)
     if where == "handler":
-        with pytest.raises(Runaway, match="limit of memory"):
+        with pytest.raises(Runaway, match="memory limit"):
             document.run("go")
     elif where == "view":
         assert "shown" not in document.view()
-        assert "limit of memory" in document.instance.read_failures()[0].error
+        assert "memory limit" in document.instance.read_failures()[0].error
     else:
         reported = []
         monkeypatch.setattr(Quarantine, "add", lambda _, read, aborted: reported.append(aborted.limit))
@@ -444,4 +444,4 @@ class Odd(Exception):
     document = stage(HIDDEN_IN.format("    raise Odd") + odd)
     monkeypatch.setattr(Text, "__init__", run_out)
     assert "shown" not in document.view()
-    assert "limit of memory" in document.instance._evaluator.failures[0].error
+    assert "memory limit" in document.instance._evaluator.failures[0].error

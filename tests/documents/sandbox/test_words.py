@@ -59,9 +59,9 @@ def test_a_value_of_the_wrong_type_is_answered_with_what_to_write(handler: Calla
 
 ROW = "class Row(Record):\n    n: int"
 REFUSED = {
-    f"@dataclass(order=True)\n{ROW}": "Row is a Record, and these have no order; leave out @dataclass, and sort by a key",
-    f"@dataclass(frozen=True)\n{ROW}": "Row is a Record, which can change; leave out @dataclass, or keep it, and",
-    f"@dataclass\n{ROW}": "Row is a Record, which has all that @dataclass gives; leave out @dataclass",
+    f"@dataclass(order=True)\n{ROW}": "Row is a Record, which has no ordering; remove @dataclass",
+    f"@dataclass(frozen=True)\n{ROW}": "Row is a Record, which cannot be frozen; remove either",
+    f"@dataclass\n{ROW}": "Row is a Record, which already provides the features of @dataclass",
     "@dataclass(frozen=True)\nclass Row(Generic[T]):\n    n: int\nclass Rows(Record):\n    row: Row[int]": (
         "Row[int] cannot be stored; generic classes are not supported: define a class with concrete types"
     ),

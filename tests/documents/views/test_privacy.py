@@ -116,7 +116,7 @@ def test_an_older_row_comes_into_a_window_in_front_of_the_newer_ones(stage: Call
     ("policy", "table", "said"),
     [
         ("self, who: Principal, row: Row", "field.visible(may_see)", "takes (self, row, who)"),
-        ("self, row: Row, who: Principal", 'field.public(key="pin")', "whoever sees the rows of rows sees their keys"),
+        ("self, row: Row, who: Principal", 'field.public(key="pin")', "viewers of rows see its row keys"),
     ],
 )
 def test_what_would_show_hidden_rows_is_refused(policy: str, table: str, said: str) -> None:

@@ -331,4 +331,4 @@ def test_a_view_fails_with_an_error_whose_own_text_fails(stage: Callable[..., An
     """)
     assert document.view()["-errors"].keys() == {"odd"}
     (failure,) = document.instance.read_failures()
-    assert failure.error.endswith("Odd, whose own text cannot be made")
+    assert failure.error.endswith("Odd (its message could not be formatted)")

@@ -60,11 +60,11 @@ def policy(condition: str) -> dict[str, Any]:
         (policy("row.cents > -who"), "policies.may_see: -who cannot be part of a condition"),
         ({"policies": MANIFEST["policies"] | {"anyone": "who == 'ann@acme'"}}, "policies.anyone: the name anyone is taken"),
         ({"policies": MANIFEST["policies"] | {"gate": "self.closed"}, "gate": "gate"}, "policies.gate: the name gate is taken"),
-        ({"presence": {"here": {"value": "int"}}}, "here says nothing of what connections show"),
+        ({"presence": {"here": {"value": "int"}}}, "here does not specify a Record"),
         ({"presence": {"title": {"value": "Bid"}}}, "presence.title: the name title is taken"),
         ({"links": {"other": {"export": "highest"}}}, "links.other: only programs in JavaScript"),
         ({"record_upgrades": {"1 Offer": {}}}, "record_upgrades.1 Offer: they are named by the version"),
-        ({"record_upgrades": {"1 Bid": {}}}, "record_upgrades.1 Bid: version 1 has no upgrade since 1"),
+        ({"record_upgrades": {"1 Bid": {}}}, "record_upgrades.1 Bid: cannot upgrade to version 1 from since=1"),
         ({"messages": {"file": {"args": {"document": "str"}}}}, "cannot be called document"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
@@ -85,7 +85,7 @@ def policy(condition: str) -> dict[str, Any]:
         ({"space": "my space"}, "space: "),
         ({"sends": {"my space": {}}}, "sends.my space: "),
         ({"sends": {"purse": {"receive": {"coins": "coin"}}}}, "sends.purse: coin is no type"),
-        ({"upgrades": {"3": {}}}, "version 1 has no upgrade since 3"),
+        ({"upgrades": {"3": {}}}, "cannot upgrade to version 1 from since=3"),
     ],
 )
 def test_a_wrong_member_is_named(changes: dict[str, Any], told: str) -> None:

@@ -174,7 +174,7 @@ def test_reads_cost_by_what_they_give_and_have_a_limit(bank: Bank) -> None:
         assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
     outcome = bank.run("look", field="notes", key="")
     assert (outcome.code, outcome.answer) == (Code.BUDGET, b'{"limit":"read"}')
-    assert outcome.error == f"  in message look\nBudgetExceeded: the limit of read was reached: {READ_BYTES_MAX}"
+    assert outcome.error == f"  in message look\nBudgetExceeded: the read limit was reached: {READ_BYTES_MAX}"
 
 
 def test_views_that_read_too_much_leave_no_instance_behind() -> None:
@@ -192,7 +192,7 @@ def test_views_that_read_too_much_leave_no_instance_behind() -> None:
         assert bank.run("open", cents=1).code is Code.OK
     finally:
         gc.enable()
-    assert "the limit of read" in str(bank.instance.read_failures())
+    assert "the read limit" in str(bank.instance.read_failures())
 
 
 def test_a_handler_changes_thousands_of_rows_but_not_as_many_other_places(bank: Bank) -> None:
@@ -280,7 +280,7 @@ def test_what_does_not_fit_has_its_place() -> None:
         ({"export": "sum"}, "there is no export 'sum'"),
         ({"export": "sum", "space": "No Space", "value": "int"}, "space"),
         ({"export": "__slots__", "space": "banks", "value": "int"}, "'__slots__' is no name"),
-        ({"export": "sum", "space": "banks", "value": "Blob"}, "other has a blob"),
+        ({"export": "sum", "space": "banks", "value": "Blob"}, "other contains a blob"),
     ],
 )
 def test_a_link_that_does_not_fit_has_its_place(link: dict[str, str], told: str) -> None:

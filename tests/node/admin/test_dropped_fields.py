@@ -77,7 +77,7 @@ async def test_a_deployment_that_drops_what_documents_hold_needs_a_yes(tmp_path:
         assert refused.value.details["findings"] == "2"
         only_empty = {"plan": {"keys": ["empty"]}}
         assert await deploy(RENAMED, **only_empty) == [], "this document holds nothing"
-        with pytest.raises(InvalidBundle, match=r"Item\.title ends"):
+        with pytest.raises(InvalidBundle, match=r"Item\.title was removed"):
             await deploy(RENAMED)
         assert (await client.read("notes", "a")).value["name"] == "precious"
         assert await deploy(RENAMED, drop_fields=True) == ["name", "Item.title"]
