@@ -1,19 +1,19 @@
-"""The session protocol: every write of a client runs exactly once and in order, also when connections and leaders are lost.
+"""The session protocol, which executes a client's writes exactly once and in order across reconnects and leader changes.
 
-operations       operations, replies and deltas, as they travel in a node and between nodes
-failures         errors as they travel, and back
-identity         session ids, with the time of their creation, and keys that gateways make
-table            the server's side: the sessions that a document remembers
-forgotten_keys   idempotency keys whose answers it no longer keeps
-trace_context    by what a trace goes on from one process to the next
+operations       operations, replies and deltas, as passed within a node and between nodes
+failures         conversion between errors and their wire form
+identity         timestamped session IDs, and idempotency keys that gateways generate
+table            the server side: the session table that each document keeps for deduplication
+forgotten_keys   idempotency keys whose responses were evicted from that table
+trace_context    trace propagation between processes
 
-client           the client's side: `ClientSession`, which numbers, sends and repeats operations
-client_events    its input and output
-client_writes    the writes of one document: their numbers, and what a reply means for the others
-client_watch     one watch: its position, its credit, and how it resumes
-client_liveness  whether the gateway is still there
-client_backoff   pauses between attempts
-client_gateways  the gateways that a client knows, and which it uses next
+client           the client side: `ClientSession`, which numbers, sends and retries operations
+client_events    its input events and output effects
+client_writes    the writes to one document: sequence numbers, and the effect of a reply on later writes
+client_watch     one watch: its position, its flow-control credit, and resumption
+client_liveness  failure detection for the gateway
+client_backoff   delays between retries
+client_gateways  the gateways that a client knows, and the choice of the next one
 
-spreading        which clients a gateway asks to go on at another one
+spreading        rebalancing of clients across gateways
 """

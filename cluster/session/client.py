@@ -1,18 +1,20 @@
-"""The client's side of the session protocol: `ClientSession.step(event, now_ms) -> Effects`.
+"""The client side of the session protocol, as a sans-I/O state machine: `ClientSession.step(event, now_ms) -> Effects`.
 
-It takes what the application wants and the frames of the server. It returns the frames to send and the replies for the
-application. It has no socket and no clock, so the simulator runs it unchanged. `cluster.client` adds the connection, JSON, and
-the views to which patches are applied.
+It takes the application's requests (intents) and the server's frames, and returns frames to send and replies for the
+application. It has no socket or clock, so the simulator runs it unchanged. `cluster.client` adds the connection, JSON encoding,
+and the views to which patches are applied.
 
 Invariants
-- Every intent gets exactly one reply, at the latest at its timeout.
-- The writes of a document run in the order in which they were submitted, each at most once.
-- From the first write without a reply on, at most `window` numbers are used. The document keeps the replies of only so many.
-- A write that failed temporarily is sent again with the same number, and all later writes after it, in order.
-- The positions that the application sees of a document never go back.
+- Every intent gets exactly one reply, no later than its timeout.
+- The writes to a document execute in submission order, each at most once.
+- At most `window` sequence numbers are in use, counted from the oldest unanswered write. The document stores only that many
+  replies.
+- A write that failed transiently is resent with the same sequence number, followed by all later writes in order.
+- The positions that the application observes for a document never decrease.
 
-Known limit: an attempt of a write may get lost, and the next attempt may be refused. The refusal then has `applied:
-unknown`: the lost attempt may still arrive and run, even after later writes. An application that must know reads the document.
+Known limit: one attempt of a write may be lost and the next one rejected. The rejection then has `applied: unknown`, because
+the lost attempt may still arrive and execute, even after later writes. To learn the outcome, the application must read the
+document.
 """
 
 from __future__ import annotations
@@ -65,27 +67,26 @@ from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 
 DEADLINES_SLACK = 4096
 UNWATCH_RESERVE = 64
-"""Of the open operations that the server allows, so many are kept free for ending watches."""
+"""How many of the server's allowed open operations are reserved for closing watches."""
 
 FORGOTTEN_MAX = 3
-"""If new sessions look too old to a document, the stream is opened again after every so many attempts: a gateway tells the time
-then."""
+"""If a document rejects new sessions as too old, the client reconnects after this many attempts to get the gateway's time."""
 
 PATIENCE_MAX = 32
-"""On a slow network a large operation may need longer than the limits. Each attempt gets twice the time of the last one, up to
-so many times the first."""
+"""The maximum timeout multiplier. Each retry doubles an operation's timeouts, because a large one is slow on a slow network."""
 
 OPERATION_OVERHEAD_BYTES = 128
-"""What an operation has on the wire at most beside its payload, key and channel, for the limit of a frame."""
+"""An upper bound on an operation's wire size, excluding its payload, key and channel. Used to enforce the frame size limit."""
 GRANT_BYTES = 24
 
 _READ = Kind.READ.value
 
 
 class ClientSession:
-    """The session of one client with a cluster. It may use many connections, one after the other.
+    """The state machine of one client's session with a cluster. A session outlives its connections.
 
-    make_session: makes a new session id (UUID version 7). jitter: random numbers, uniform in [0, 1).
+    make_session: generates a new session ID (UUID version 7).
+    jitter: returns random numbers, uniform in [0, 1).
     """
 
     def __init__(
@@ -119,12 +120,12 @@ class ClientSession:
 
     @property
     def queued(self) -> int:
-        """How many intents have no known result yet. Some were answered with a timeout and are still in flight."""
+        """The number of intents without a known result, including those that timed out but are still in flight."""
         return self._queued
 
     @property
     def in_doubt(self) -> set[int]:
-        """The tickets of writes that may have run, and have no known result."""
+        """The tickets of writes that may have executed and have no known result."""
         return {
             pending.intent.ticket
             for document in self._busy
@@ -134,7 +135,7 @@ class ClientSession:
 
     @property
     def wake_at_ms(self) -> float | None:
-        """When to step TimeReached, if no other event comes before."""
+        """When to call `step` with `TimeReached`, unless another event comes first."""
         times = []
         if (pause_over_ms := self._pauses.next_ms) is not None:
             times.append(pause_over_ms)
@@ -147,7 +148,7 @@ class ClientSession:
         return min(times, default=None)
 
     def renew_session(self) -> None:
-        """Replace a session id that no gateway has accepted yet, because its time was refused."""
+        """Replace the session ID after a gateway rejected its timestamp. No gateway may have accepted the ID yet."""
         assert not self._connected
         old, self.session = self.session, self._make_session()
         for document in self._documents.values():
@@ -156,7 +157,7 @@ class ClientSession:
                 document.session = self.session
 
     def step(self, event: Event, now_ms: float) -> Effects:
-        """Handle one event. now_ms: any monotonic clock."""
+        """Handle one event. `now_ms` may come from any monotonic clock."""
         self._now_ms = now_ms
         effects = self._effects = Effects()
         match event:
@@ -171,7 +172,7 @@ class ClientSession:
                     else:
                         self._on_delta(item)
                 if self._in_flight and next(iter(self._in_flight)) != awaited:
-                    self._oldest().sent_ms = now_ms  # its answer had to wait behind the one before
+                    self._oldest().sent_ms = now_ms  # its reply was queued behind the previous one
                 if effects.disconnect:
                     self._on_disconnected()
             case Connected():
@@ -197,7 +198,7 @@ class ClientSession:
             effects.frames = self._outgoing.take()
         return effects
 
-    # Requests of the application
+    # Application requests
 
     def _on_submitted(self, intents: list[Intent]) -> None:
         deadline_ms = self._now_ms + self._settings.operation_timeout_ms
@@ -220,7 +221,7 @@ class ClientSession:
                 self._ready[document] = None
 
         if len(self._deadlines) > 4 * self._queued + DEADLINES_SLACK:
-            # An intent without a reply keeps all later ones in the queue, also those that have one.
+            # Settled intents accumulate behind an unanswered one, because the queue is only popped from the front.
             self._deadlines = deque(pending for pending in self._deadlines if not pending.settled)
 
     def _on_watched(self, event: Watched) -> None:
@@ -238,14 +239,14 @@ class ClientSession:
     def _on_asked(self, event: Asked | Presented) -> None:
         watch = self._watches.get(event.watch)
         if watch is None:
-            return  # it has ended
+            return  # the watch has ended
         version, payload = (event.version, event.arguments) if isinstance(event, Asked) else (0, event.value)
         error = excess(payload, self._limits.payload_bytes_max)
         if error is not None:
             self._effects.happened.append(ArgumentsRefused(watch.watch, version, failure_of(error)))
             if isinstance(event, Asked):
                 return
-            event = Presented(event.watch, b"")  # others must not go on to see the last one
+            event = Presented(event.watch, b"")  # clear the presence, so that other viewers do not see a stale one
         self._last_wire_id += 1
         operation = watch.ask(event, self._last_wire_id)
         if operation is not None and self._connected:
@@ -253,12 +254,12 @@ class ClientSession:
             self._outgoing.add(operation, b"")
 
     def _on_arguments_answered(self, watch: WatchState, of: int, asked: Asked | Presented, failure: Failure | None) -> None:
-        over = watch.wire_id != of  # a newer subscription has asked for the same
+        over = watch.wire_id != of  # a newer subscription has repeated the request
         if failure is None or over or self._watches.get(watch.watch) is not watch:
             return
         if not watch.wants(asked):
             if asked.version:
-                watch.refuse(asked.version)  # they are replaced; but the newer ones may be refused too
+                watch.refuse(asked.version)  # superseded, but the newer arguments may be rejected too
         elif failure.reason == InvalidArguments.reason or (not asked.version and not failure.retryable):
             watch.refuse(asked.version)
             self._effects.happened.append(ArgumentsRefused(watch.watch, asked.version, failure))
@@ -269,7 +270,7 @@ class ClientSession:
     def _on_unwatched(self, name: int) -> None:
         watch = self._watches.pop(name, None)
         if watch is None:
-            return  # it has ended already
+            return  # the watch has already ended
         watch.document.watches -= 1
         self._to_watch.pop(watch, None)
         self._close_subscription(watch)
@@ -283,12 +284,12 @@ class ClientSession:
         return document
 
     def _forget_idle_documents(self) -> None:
-        """Forget the numbers of idle documents. The numbers could be used again, so new documents get a new session id."""
+        """Drop the state of idle documents, and start a new session so that their sequence numbers cannot be reused."""
         self._documents = {name: document for name, document in self._documents.items() if not document.idle}
-        # Only sending takes a document out of these, and there may be no connection for long.
+        # Otherwise only sending removes a document from these sets, and the client may be disconnected for a long time.
         self._busy = {document: None for document in self._busy if not document.idle}
         self._ready = {document: None for document in self._ready if not document.idle}
-        # If most are busy, the next new document would look at all of them again.
+        # Raise the threshold, or every new document would trigger another scan while most documents are busy.
         self._forget_at = max(self._settings.documents_max, 2 * len(self._documents))
         self.session = self._make_session()
 
@@ -356,8 +357,9 @@ class ClientSession:
         self._ready[document] = None
 
     def _too_late(self, pending: Pending, failure: Failure | None, again_ms: float) -> bool:
-        """Whether the cluster has no room for an operation until its time for that is up. again_ms: when it could be sent
-        again. Whoever hears of it soon can say so, or do without.
+        """Whether to stop retrying an operation that was rejected as overloaded, so that the application can react early.
+
+        again_ms: the earliest time of the next attempt.
         """
         if failure is None or failure.reason != Overloaded.reason or pending.ambiguous:
             return False
@@ -370,7 +372,7 @@ class ClientSession:
             return
         failure = reply.failure
         if pending.intent.index < 0 and (current := rewound_to(failure)) is not None:
-            pending.document.saw(*current)  # the position was the session's, and the application cannot leave it out
+            pending.document.saw(*current)  # the session added the stale position, so the application cannot omit it
             self._reads.append(pending)
             return
         if failure is not None and failure.retryable:
@@ -384,7 +386,7 @@ class ClientSession:
         self._conclude(pending, reply)
 
     def _conclude(self, pending: Pending, reply: Reply) -> None:
-        """The result of an intent is known. Report it, unless it was answered with a timeout before."""
+        """Finish an intent whose result is known, and report the result unless the intent has already timed out."""
         self._queued -= 1
         if not pending.settled:
             self._answer(pending, reply)
@@ -397,7 +399,7 @@ class ClientSession:
         self._effects.happened.append(Answered(pending.intent.ticket, reply))
 
     def _block(self, document: DocumentWrites, failure: Failure | None, verdict: Verdict) -> None:
-        """Send no writes of this document for now. Later all writes without a reply are sent again, from the first one on."""
+        """Suspend the writes to this document. All unanswered writes are later resent in order."""
         document.blocked = True
         if not document.failed:
             document.failed = True
@@ -417,7 +419,7 @@ class ClientSession:
     def _on_delta(self, delta: Delta) -> None:
         watch = self._subscriptions.get(delta.watch)
         if watch is None:
-            return  # of a subscription that was closed
+            return  # the subscription was closed
         if delta.failure is not None:
             self._subscription_ended(watch, delta.failure)
             return
@@ -439,10 +441,12 @@ class ClientSession:
         del self._subscriptions[watch.wire_id]
         watch.wire_id = 0
         if watch.query and failure.reason == InvalidName.reason:
-            failure = failure_of(InvalidRequest("this node runs an older release, which has no live queries: upgrade it"))
+            failure = failure_of(
+                InvalidRequest("the node runs an older release that does not support live queries: upgrade it")
+            )
         after = watch.after(failure)
         if failure.reason == InvalidArguments.reason and watch.opened_version != watch.version:
-            pass  # it may mean earlier arguments; the next subscription shows that
+            pass  # the error may refer to earlier arguments; the next subscription will show
         elif failure.reason == InvalidArguments.reason and len(watch.arguments) > 1:
             self._effects.happened.append(ArgumentsRefused(watch.watch, watch.version, failure))
             watch.refuse(watch.version)
@@ -488,21 +492,21 @@ class ClientSession:
             pending = deadlines.popleft()
             if not pending.settled:
                 self._give_up(pending)
-        while self._reads and self._reads[0].settled:  # they would pile up while there is no connection
+        while self._reads and self._reads[0].settled:  # they would accumulate while disconnected
             self._reads.popleft()
         if self._in_flight and self._connected:
             self._look_at_gateway()
 
     def _oldest(self) -> Pending:
-        """The operation in flight that was sent first."""
+        """The oldest operation in flight."""
         return next(iter(self._in_flight.values()))
 
     def _look_at_gateway(self) -> None:
-        """Find out whether the gateway is there, if replies are missing for long."""
+        """Check that the gateway is alive if replies are overdue."""
         oldest = self._oldest()
         look = self.liveness.look(oldest, self._now_ms)
         if look is Look.ASK:
-            # The end of a watch that is not open is confirmed by the gateway itself, in every release.
+            # UNWATCH of an unknown watch serves as a probe: in every release, the gateway itself acknowledges it.
             self._last_wire_id += 1
             document = oldest.document
             self._outgoing.add(Operation(self._last_wire_id, Kind.UNWATCH.value, document.space, document.key, ""), b"")
@@ -513,10 +517,10 @@ class ClientSession:
             self._on_disconnected()
 
     def _give_up(self, pending: Pending, refused: Failure | None = None) -> None:
-        """Answer an intent whose time is up. refused: why it was not sent again.
+        """Fail an intent that has timed out. `refused` is the rejection that prevented a retry, if any.
 
-        A write that may have run is still sent again until its result is known. Its number cannot go to another write: a late
-        copy of it could then run after later writes.
+        A write that may have executed is still retried until its result is known. Its sequence number cannot be reassigned,
+        because a delayed copy of the write could then execute after later writes.
         """
         failure = refused or out_of_time(pending)
         under_way = bool(pending.wire_id) or pending.ambiguous
@@ -552,7 +556,7 @@ class ClientSession:
     def _send_writes(self, document: DocumentWrites, room: int) -> None:
         if document.blocked:
             if document.in_flight:
-                return  # wait for the replies in flight; each makes the document ready again
+                return  # each outstanding reply marks the document ready again
             refused, again_ms = document.overloaded, max(document.resend_at_ms, self._now_ms)
             waits = chain(document.sent, document.waiting)
             for pending in list(takewhile(lambda pending: self._too_late(pending, refused, again_ms), waits)):
@@ -582,9 +586,9 @@ class ClientSession:
             self._busy.pop(document, None)
 
     def _resend(self, document: DocumentWrites) -> None:
-        """Send the writes without a reply again, in order. If only the first may go, the document stays blocked."""
+        """Resend the unanswered writes in order. When only the first is sent, as a probe, the document stays blocked."""
         for pending in document.renumber(self._make_session):
-            error = OutcomeUnknown("the write may have run, and the document cannot tell any more")
+            error = OutcomeUnknown("the write may have been applied, but the document no longer has its result")
             self._conclude(pending, Reply(0, failure=failure_of(error)))
         sent = document.sent
         probing, document.probing = document.probing and len(sent) > 1, False
@@ -612,8 +616,10 @@ class ClientSession:
 
 
 class OutgoingFrames:
-    """Packs operations into as few frames as the server's limits allow. session: the one that the connection was opened
-    with."""
+    """A builder that packs operations into as few frames as the server's limits allow.
+
+    session: the session ID with which the connection was opened.
+    """
 
     __slots__ = ("_frames", "_limits", "_session", "_size")
 
@@ -624,7 +630,7 @@ class OutgoingFrames:
         self._size = 0
 
     def add(self, operation: Operation, session: bytes, traceparent: str = "") -> None:
-        """Add an operation. session: that of a write, empty for all others."""
+        """Add an operation. `session` is the session ID for a write, and empty for other operations."""
         size = len(operation.payload) + len(operation.channel) + 4 * len(operation.key) + OPERATION_OVERHEAD_BYTES
         frame = self._frame(session, size)
         frame.operations.append(operation)
@@ -636,12 +642,12 @@ class OutgoingFrames:
         self._frame(b"", GRANT_BYTES).grants.append((wire_id, credit_bytes))
 
     def take(self) -> list[Frame]:
-        """The frames since the last call."""
+        """Return and clear the frames built since the last call."""
         frames, self._frames = self._frames, []
         return frames
 
     def _frame(self, session: bytes, size: int) -> Frame:
-        """The last frame if `size` more bytes of this session fit into it, else a new one."""
+        """Return the last frame if `size` more bytes for this session fit into it, or else start a new frame."""
         name = b""
         if session and session != self._session:
             name = self._session = session

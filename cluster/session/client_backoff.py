@@ -1,4 +1,4 @@
-"""Pauses before the next attempt, with exponential backoff and jitter."""
+"""Delays between retries, with exponential backoff and jitter."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ T = TypeVar("T")
 
 
 class Pauses(Generic[T]):
-    """Everything that waits for its next attempt. Pauses double with each failure, and are never shorter than the server asks.
+    """A timer queue of items that await a retry. The delay doubles with each failure, and is at least what the server requests.
 
-    min_ms, max_ms: limits of a pause before jitter, which makes it 0.5 to 1.5 times as long. jitter: uniform in [0, 1).
+    min_ms, max_ms: the bounds of a delay before jitter, which scales it by 0.5 to 1.5.
+    jitter: returns random numbers, uniform in [0, 1).
     """
 
     __slots__ = ("_count", "_heap", "_jitter", "_max_ms", "_min_ms")
@@ -31,12 +32,14 @@ class Pauses(Generic[T]):
 
     @property
     def next_ms(self) -> float | None:
-        """When the next pause ends."""
+        """When the earliest delay expires."""
         return self._heap[0][0] if self._heap else None
 
     def length_ms(self, failures: int, refusal: Failure | None) -> float:
-        """The pause after this many failures in a row. None after a first failure that names the leader: the gateway knows the
-        leader now, too."""
+        """The delay after this many consecutive failures.
+
+        It is zero after a first failure that names the leader, because the gateway has then learned the leader too.
+        """
         if failures <= 1 and refusal is not None and refusal.reason in _MISROUTED and refusal.details.get("leader"):
             return 0.0
         hint_ms = refusal.retry_after_ms if refusal is not None else 0
@@ -44,11 +47,11 @@ class Pauses(Generic[T]):
         return max(hint_ms, min(self._min_ms << doublings, self._max_ms) * (0.5 + self._jitter()))
 
     def add(self, until_ms: float, what: T) -> None:
-        """Let `what` wait until this time."""
+        """Schedule `what` for `until_ms`."""
         self._count += 1
         heapq.heappush(self._heap, (until_ms, self._count, what))
 
     def over(self, now_ms: float) -> Iterator[T]:
-        """Remove and return everything whose pause has ended, in order."""
+        """Remove and yield the items whose delay has expired, in order."""
         while self._heap and self._heap[0][0] <= now_ms:
             yield heapq.heappop(self._heap)[2]

@@ -14,8 +14,10 @@ UPLOAD_CHANNEL: Final = "-upload"
 
 
 class Intent(Struct, gc=False):
-    """One operation of the application: create, send, read or delete. ticket: the application's number for it. traceparent: of
-    the trace that it belongs to, if there is one (`cluster.session.trace_context`).
+    """One operation that the application requests: create, send, read or delete.
+
+    ticket: the application's ID for the operation.
+    traceparent: the trace that it belongs to, if any (`cluster.session.trace_context`).
     """
 
     ticket: int
@@ -27,37 +29,38 @@ class Intent(Struct, gc=False):
     consistency: int = 0
     epoch: int = 0
     index: int = -1
-    """READ: `payload` has the arguments of views and windows. `channel` may be the hash of a blob to read instead, or
-    HTTP_CHANNEL; then `payload` is an HTTP request. With UPLOAD_CHANNEL it is a part of a file (`Read.upload` in
-    documents.proto), which can be sent again like a read."""
+    """For READ, `payload` holds the arguments of views and windows. `channel` may instead be the hash of a blob to read, or
+    HTTP_CHANNEL, in which case `payload` is an HTTP request. With UPLOAD_CHANNEL, `payload` is a chunk of a file (`Read.upload`
+    in documents.proto), which is as safe to retry as a read.
+    """
     traceparent: str = ""
 
 
 OPERATION_TIMEOUT_MS: Final = 30_000
 OVERLOADED_MS: Final = 8_000
-"""The usual times of `Settings`."""
+"""Default timeouts for `Settings`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Limits and times of one client.
+    """The limits and timeouts of one client.
 
-    window: how many numbers of a document may be used from the first write without a reply on. Not above the server's
-        `session_window`, or the server forgets replies that are still needed.
-    queued_max: how many operations may wait for a reply; a further one gets OVERLOADED.
-    documents_max: how many documents' numbers are remembered. Beyond it the idle ones are forgotten, with a new session. While
-        many are busy, up to twice as many as these are remembered.
-    operation_timeout_ms: an operation without a reply for this long gets OUTCOME_UNKNOWN or UNAVAILABLE.
-    reply_timeout_ms: how long replies take at most, if the gateway has little to do. After a fifth of this without a word it is
-        asked whether it is there. After another fifth the client connects to another one as well, and goes on at the first that
-        answers. The next attempt of each operation gets twice the time. Without another gateway the connection ends after
-        three times `reply_timeout_ms`.
-    backoff_min_ms, backoff_max_ms: the pause between attempts. It doubles, with jitter, and is longer if the server asks for
-        it.
-    watch_credit_bytes: how many bytes of deltas of a watch may be in flight or not consumed. More than 4 MiB count as 4 MiB.
-    lost_reply_ms: a connection is closed when one reply is missing for this long, although the gateway is there. It counts as
-        lost then. `reply_timeout_ms` is meant instead if that is longer.
-    overloaded_ms: an operation that the cluster has no room for is not sent again after this time, and gets OVERLOADED.
+    window: how many sequence numbers per document may be in use, counted from the oldest unanswered write. It must not exceed
+        the server's `session_window`, or the server evicts replies that are still needed.
+    queued_max: how many operations may await a reply. Further operations fail with OVERLOADED.
+    documents_max: for how many documents the client tracks sequence numbers. Above this, it drops the idle ones and starts a
+        new session. While many documents are busy, it tracks up to twice the number of busy ones.
+    operation_timeout_ms: an operation that has no reply after this time fails with OUTCOME_UNKNOWN or UNAVAILABLE.
+    reply_timeout_ms: the longest expected reply latency of a lightly loaded gateway. After a fifth of this time in silence, the
+        client probes the gateway. After another fifth, it also connects to a second gateway and uses whichever responds first.
+        The next attempt of each operation gets twice the time. If there is no other gateway, the client closes the connection
+        after three times `reply_timeout_ms`.
+    backoff_min_ms, backoff_max_ms: the bounds of the delay between attempts. The delay doubles, with jitter, and is longer if
+        the server requests it.
+    watch_credit_bytes: how many bytes of deltas may be in flight or unconsumed per watch. Capped at 4 MiB.
+    lost_reply_ms: a reply that is missing for this long from a live gateway counts as lost, and the client closes the
+        connection. `reply_timeout_ms` applies instead if it is longer.
+    overloaded_ms: how long to retry an operation while the cluster is overloaded, before it fails with OVERLOADED.
         None means eight seconds, or `operation_timeout_ms` if that is above 30 seconds.
     """
 
@@ -74,7 +77,7 @@ class Settings:
 
 
 def overload_patience_ms(settings: Settings) -> int:
-    """For how long an operation is sent again to a cluster that has no room for it."""
+    """How long to retry an operation while the cluster is overloaded."""
     if settings.overloaded_ms is not None:
         return settings.overloaded_ms
     is_patient = settings.operation_timeout_ms > OPERATION_TIMEOUT_MS
@@ -83,7 +86,7 @@ def overload_patience_ms(settings: Settings) -> int:
 
 @dataclass(frozen=True, slots=True)
 class StreamLimits:
-    """The limits that the server announced for this connection."""
+    """The limits that the server announced for one connection."""
 
     frame_bytes_max: int = 4 * 1024 * 1024
     operations_max: int = 4096
@@ -95,16 +98,18 @@ class StreamLimits:
 
 
 class Submitted(Struct, gc=False):
-    """The application submits operations, in this order."""
+    """An input event: the application submits operations, in order."""
 
     intents: list[Intent]
 
 
 class Watched(Struct, gc=False):
-    """The application opens a watch of a document.
+    """An input event: the application opens a watch on a document.
 
-    watch: its number for it. epoch, index: the position to resume after; index -1 asks for a whole view. arguments: of views
-    and windows, as JSON. query: an aggregate or an index to watch instead of a document, which has no key then.
+    watch: the application's ID for the watch.
+    epoch, index: the position to resume after. Index -1 requests a full view.
+    arguments: the arguments of views and windows, as JSON.
+    query: an aggregate or index to watch instead of a document. `key` is then empty.
     """
 
     watch: int
@@ -117,7 +122,10 @@ class Watched(Struct, gc=False):
 
 
 class Asked(Struct, gc=False):
-    """The application changes the arguments of a watch's views and windows. version: their number, which only rises."""
+    """An input event: the application changes the arguments of a watch's views and windows.
+
+    version: a number that increases with each change of the arguments.
+    """
 
     watch: int
     arguments: bytes
@@ -125,7 +133,10 @@ class Asked(Struct, gc=False):
 
 
 class Presented(Struct, gc=False):
-    """The application changes the presence that other viewers of the document see: JSON, empty for none."""
+    """An input event: the application changes the presence value that the document's other viewers see.
+
+    value: JSON, or empty for no presence.
+    """
 
     watch: int
     value: bytes
@@ -133,22 +144,22 @@ class Presented(Struct, gc=False):
 
 
 class Unwatched(Struct, gc=False):
-    """The application ends a watch."""
+    """An input event: the application closes a watch."""
 
     watch: int
 
 
 class Consumed(Struct, gc=False):
-    """The application has consumed deltas of a watch, so their bytes of credit are free again."""
+    """An input event: the application has consumed deltas of a watch, which frees their flow-control credit."""
 
     watch: int
     size: int
 
 
 class Connected(Struct, gc=False):
-    """A connection is open. No frame of an earlier one can arrive any more.
+    """An input event: a connection has opened. No more frames can arrive from earlier connections.
 
-    session: the id that it was opened with. `ClientSession` may have made a new one since.
+    session: the session ID with which it was opened. `ClientSession` may have generated a new ID since.
     """
 
     limits: StreamLimits
@@ -156,19 +167,20 @@ class Connected(Struct, gc=False):
 
 
 class Disconnected(Struct, gc=False):
-    """The connection is lost. Operations in flight may have run or not."""
+    """An input event: the connection was lost. Operations in flight may or may not have executed."""
 
 
 class Received(Struct, gc=False):
-    """The replies and deltas of one frame, in order."""
+    """An input event that carries the replies and deltas of one received frame, in order."""
 
     events: list[Reply | Delta]
 
 
 class TimeReached(Struct, gc=False):
-    """`ClientSession.wake_at_ms` has been reached.
+    """An input event: the timer set for `ClientSession.wake_at_ms` has fired.
 
-    heard_ms: when the connection last brought anything, also for others who share it. Below 0 if its transport cannot tell.
+    heard_ms: when the connection last received any data, including data for other sessions that share it. Negative if the
+        transport does not track this.
     """
 
     heard_ms: float = -1.0
@@ -181,22 +193,27 @@ Event = Submitted | Watched | Asked | Presented | Unwatched | Consumed | Connect
 
 
 class Answered(Struct, gc=False):
-    """The reply to an intent."""
+    """An effect that delivers the reply to one of the application's operations."""
 
     ticket: int
     reply: Reply
 
 
 class Changed(Struct, gc=False):
-    """A watched document changed. Each delta of a watch follows the one before, or is a whole view."""
+    """An effect that delivers a change of a watched document.
+
+    Each delta follows on from the previous one, or is a full view.
+    """
 
     watch: int
     delta: Delta
 
 
 class ArgumentsRefused(Struct, gc=False):
-    """The server refused the arguments of this version, or the presence (version 0). The watch goes on with the earlier
-    ones."""
+    """An effect that reports that the server rejected a watch's new arguments. The watch continues with the previous ones.
+
+    version: the version of the rejected arguments, or 0 if the presence value was rejected.
+    """
 
     watch: int
     version: int
@@ -204,18 +221,18 @@ class ArgumentsRefused(Struct, gc=False):
 
 
 class Ended(Struct, gc=False):
-    """A watch has ended for good."""
+    """An effect that reports that a watch has ended permanently."""
 
     watch: int
     failure: Failure
 
 
 class Frame(Struct, gc=False):
-    """One frame to send.
+    """A batch of operations and credit grants to send to the gateway as one message.
 
-    session: the session of its writes; empty if it is the same as before. Operations themselves name no session and no
-        principal.
-    grants: (id of the watch, bytes of credit). traces: (id of the operation, traceparent).
+    session: the session ID for its writes, or empty if unchanged. The operations themselves carry no session or principal.
+    grants: pairs of (watch ID, bytes of credit).
+    traces: pairs of (operation ID, traceparent).
     """
 
     session: bytes
@@ -226,11 +243,12 @@ class Frame(Struct, gc=False):
 
 @dataclass(slots=True)
 class Effects:
-    """The output of one step.
+    """The output of one call to `ClientSession.step`.
 
-    happened: news for the application, in the order of the server. disconnect: close the connection and open another.
-    doubt: the gateway may hang. Find another one that serves clients, and go on there unless this one says something before.
-    elsewhere: a refusal because this gateway does not reach a document's leader; it names gateways that do.
+    happened: notifications for the application, in the order in which the server sent them.
+    disconnect: the caller must close the connection and open another.
+    doubt: the gateway may be hung. The caller should find another healthy gateway and switch, unless this one responds first.
+    elsewhere: a rejection from a gateway that cannot reach a document's leader. It lists gateways that can.
     """
 
     frames: list[Frame] = field(default_factory=list)
@@ -240,6 +258,6 @@ class Effects:
     elsewhere: Failure | None = None
 
     def refused(self, failure: Failure | None) -> None:
-        """Note a refusal that may name other gateways."""
+        """Record a rejection if it redirects the client to other gateways."""
         if failure is not None and failure.reason == LeaderOutOfReach.reason:
             self.elsewhere = failure

@@ -1,13 +1,13 @@
-"""The gateways that a client knows, and which one it uses next.
+"""The gateways that a client knows, and the choice of the next one to use.
 
-A gateway that does not reach the leader of a document names others that do, best first: those that reach all nodes. The client
-moves its whole session there. It avoids the earlier gateway for a while, and for longer each time. If no gateway serves all of
-its documents, it stays with each one longer and longer, so every document is served for some time.
+A gateway that cannot reach a document's leader lists gateways that can, starting with those that reach all nodes. The client
+moves its whole session to one of them, and avoids the previous gateway for a period that grows each time. If no single gateway
+can serve all of its documents, the client stays with each for longer and longer, so every document is served part of the time.
 
-A client is also told gateways of other nodes when a session opens. They are spare: it tries them when all others have failed.
-Behind a load balancer or NAT it may not reach them, so each time the addresses from the application come first.
+When a session opens, the client also learns the gateways of other nodes. These are spares, tried only after all others have
+failed. They may be unreachable behind a load balancer or NAT, so the configured addresses always come first.
 
-Invariant: addresses from the application are never forgotten, and the number of learned ones is limited.
+Invariant: configured addresses are never dropped, and the number of learned addresses is bounded.
 """
 
 from __future__ import annotations
@@ -16,22 +16,26 @@ from collections.abc import Callable, Iterable, Sequence
 
 LEARNT_MAX = 16
 AVOID_MIN_MS, AVOID_MAX_MS = 1_000, 10_000
-"""How long a gateway is avoided that could not serve the client. It doubles, with jitter."""
+"""How long the client avoids a gateway that could not serve it. The period doubles, with jitter."""
 
 
 class Gateways:
-    """The known gateways. given: the addresses from the application. jitter: uniform in [0, 1)."""
+    """The list of gateways that a client can connect to, in order of preference.
+
+    given: the addresses that the application configured.
+    jitter: returns random numbers, uniform in [0, 1).
+    """
 
     __slots__ = ("_avoided", "_given", "_jitter", "_order", "_spare")
 
     def __init__(self, given: Sequence[str], jitter: Callable[[], float]) -> None:
-        assert given, "an address is needed"
+        assert given, "at least one address is required"
         self._given = tuple(given)
         self._order = list(given)
         self._spare: tuple[str, ...] = ()
         self._jitter = jitter
         self._avoided: dict[str, tuple[float, int]] = {}
-        """For each avoided gateway: until when, and how many times in a row."""
+        """For each avoided gateway: the end of the period, and the number of consecutive failures."""
 
     def __len__(self) -> int:
         return len(self._order)
@@ -41,11 +45,11 @@ class Gateways:
 
     @property
     def next_given(self) -> list[str]:
-        """The addresses from the application, in the order in which they are used next."""
+        """The configured addresses, in the order in which they will be tried."""
         return [address for address in self._order if address in self._given]
 
     def take(self) -> str:
-        """The address for the next connection. All take turns."""
+        """Return the address for the next connection, in round-robin order."""
         address = self._order.pop(0)
         self._order.append(address)
         return address
@@ -59,18 +63,18 @@ class Gateways:
         return self.open_to([address for address in self._spare if address not in self._order], "", now_ms)
 
     def is_given(self, address: str) -> bool:
-        """Whether the application has named it."""
+        """Whether the application configured this address."""
         return address in self._given
 
     def forget(self, address: str) -> None:
-        """An address that was learned is not of this cluster."""
+        """Drop a learned address that does not belong to this cluster."""
         assert address not in self._given
         self._spare = tuple(each for each in self._spare if each != address)
         if address in self._order:
             self._order.remove(address)
 
     def open_to(self, named: Iterable[str], here: str, now_ms: float) -> list[str]:
-        """Those of the `named` gateways that the client may move to now, best first. If empty, it stays `here`."""
+        """The `named` gateways that the client may move to now, best first. If there are none, the client stays at `here`."""
         return [address for address in named if address != here and self._avoided.get(address, (now_ms, 0))[0] <= now_ms]
 
     def avoid(self, address: str, now_ms: float) -> None:

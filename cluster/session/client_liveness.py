@@ -1,15 +1,15 @@
-"""Whether the gateway is still there, while operations wait for their replies.
+"""Failure detection for the gateway while operations await their replies.
 
-A slow reply is no dead connection. In a crowd, work only waits; to send it again over a new connection costs ten times as much
-as the work, and a crowd that does so gets no reply at all. So the client asks a silent gateway first. A gateway answers that by
-itself, however long its leaders need. If the answer is late as well, the client looks for another gateway beside this one, and
-moves only if that one answers sooner.
+A slow reply does not mean a dead connection. Under heavy load, requests are merely queued. Resending one over a new connection
+costs ten times as much as serving it, so if all clients did that, none would get a reply. The client therefore first probes a
+silent gateway, which responds itself, however slow the leaders are. If the probe also times out, the client tries a second
+gateway in parallel, and switches only if that one responds first.
 
 Invariants
-- A gateway that says anything now and then is not left, unless one reply is missing for so long that it must be lost.
-- A gateway that says nothing is asked after a fifth of `reply_timeout_ms`, and doubted after another fifth. If no other one
-  serves the client, the connection ends after three times `reply_timeout_ms`.
-- Time in which this process itself stood still proves nothing: what the gateway said meanwhile has not been read yet.
+- The client stays with a gateway that sends anything from time to time, unless one reply is so late that it must be lost.
+- A silent gateway is probed after a fifth of `reply_timeout_ms`, and suspected after another fifth. If no other gateway is
+  available, the connection is closed after three times `reply_timeout_ms`.
+- A pause of this process does not count as silence, because the data received during the pause has not been read yet.
 """
 
 from __future__ import annotations
@@ -20,20 +20,22 @@ from cluster.session.client_events import Settings
 from cluster.session.client_writes import Pending
 
 SHARE = 0.2
-"""The silence before a question, and that before a doubt, as a share of `reply_timeout_ms`."""
+"""The silence before a probe, and again before suspicion, as a fraction of `reply_timeout_ms`."""
 LEFT = 3.0
-"""The silence after which a gateway is left in any case, by the same measure."""
+"""The silence after which the client always disconnects, as a multiple of `reply_timeout_ms`."""
 HELD_UP_MS = 500.0
-"""A look that comes so late was held up by this process. It is repeated after the same time."""
+"""A check that runs this late indicates that the process was paused. The check is repeated after the same interval."""
 BYTES_PER_MS = 100
-"""A large operation counts as sent when it has left at this rate, over a slow network."""
+"""The assumed rate of a slow network, used to estimate when a large operation has been sent completely."""
 WAITS_MAX = 8
-"""The patience of an operation makes the limits after which the connection ends at most so many times as long. Doubts come much
-earlier, so their limit may rise further."""
+"""Caps the effect of `Pending.patience` on the disconnect timeouts.
+
+The suspicion timeout is much shorter, so it may grow more.
+"""
 
 
 class Look(enum.Enum):
-    """What to do about the gateway now."""
+    """The action that a liveness check calls for: wait, probe the gateway (ASK), suspect it (DOUBT) or disconnect (LEAVE)."""
 
     WAIT = "wait"
     ASK = "ask"
@@ -42,9 +44,10 @@ class Look(enum.Enum):
 
 
 class Liveness:
-    """Judges the gateway by the oldest operation without a reply, and by when it last said something.
+    """A failure detector for the gateway, based on the oldest unanswered operation and the time of the last received message.
 
-    questions: those without an answer. is_doubted: whether the last one has waited for too long.
+    questions: the number of unanswered probes.
+    is_doubted: whether the gateway is suspected because the last probe timed out.
     """
 
     __slots__ = ("_again_ms", "_asked_ms", "_lost_ms", "_silence_ms", "_since_ms", "is_doubted", "questions")
@@ -53,25 +56,25 @@ class Liveness:
         self._silence_ms = settings.reply_timeout_ms
         self._lost_ms = max(settings.lost_reply_ms, settings.reply_timeout_ms)
         self._since_ms = 0.0
-        """When the gateway last said something."""
+        """When the last message arrived from the gateway."""
         self._asked_ms = 0.0
         self._again_ms = 0.0
-        """When to repeat a look that came too late; 0 if none did."""
+        """When to repeat a check that ran late, or 0."""
         self.questions = 0
         self.is_doubted = False
 
     def heard(self, at_ms: float) -> None:
-        """The gateway has said something, whatever it was."""
+        """Record that a message of any kind arrived from the gateway."""
         if at_ms > self._since_ms or at_ms >= self._asked_ms:
             self._since_ms = max(at_ms, self._since_ms)
             self.questions, self.is_doubted, self._again_ms = 0, False, 0.0
 
     def due_ms(self, oldest: Pending) -> float:
-        """When to look again, if nothing is heard until then."""
+        """When to check again, unless a message arrives first."""
         return min(self._next_ms(oldest), self._reply_lost_ms(oldest))
 
     def look(self, oldest: Pending, now_ms: float) -> Look:
-        """Decide what to do. A question counts as sent."""
+        """Decide what to do now. If the result is ASK, the probe is recorded as sent."""
         if now_ms >= self._reply_lost_ms(oldest):
             self.is_doubted = True
             return Look.LEAVE
@@ -100,7 +103,7 @@ class Liveness:
         pause_ms = SHARE * self._silence_ms * oldest.patience
         if self.questions:
             return max(self._asked_ms, sent_ms) + pause_ms
-        # A crowd that waits for long need not ask as often as one that has just begun.
+        # Probe less often as the wait grows, so that many waiting clients do not add to the load.
         return silent_since_ms + max(pause_ms, min((self._since_ms - sent_ms) / 2, self._silence_ms))
 
     def _reply_lost_ms(self, oldest: Pending) -> float:

@@ -1,7 +1,7 @@
-"""The client's state of one watch: its position, its credit, and what to ask for after a gap.
+"""The client-side state of one watch: its position, its flow-control credit, and how to resume after a gap.
 
-Invariant: the application gets a whole view first, then patches that each start where the last one ended. After a gap or a lost
-connection the watch resumes from its last position, or starts over with a whole view. It never shows an earlier position.
+Invariant: the application first gets a full view, then patches that each start where the previous one ended. After a gap or a
+lost connection, the watch resumes from its last position or restarts with a full view. Its position never decreases.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _START_OVER = frozenset((PositionRewound.reason, HistoryTrimmed.reason))
 
 
 class Fit(enum.Enum):
-    """How a delta fits to what was shown."""
+    """How a received delta relates to the view that the application already has."""
 
     SHOW = "show"
     DUPLICATE = "duplicate"
@@ -26,7 +26,7 @@ class Fit(enum.Enum):
 
 
 class After(enum.Enum):
-    """The next step after the server has ended a subscription."""
+    """The action to take after the server has ended a watch's subscription."""
 
     RESUME = "resume"
     START_OVER = "start over"
@@ -34,17 +34,20 @@ class After(enum.Enum):
 
 
 class WatchState:
-    """One watch. It has one subscription after the other.
+    """The client-side state of one watch, which spans a series of subscriptions at the server.
 
-    wire_id: the id of the open subscription, 0 if there is none. outstanding: bytes shown and not consumed yet.
-    lost_id: the id of the subscription that a lost connection had. The next one gets it too, so that the gateway knows it, and
-        the document does not notice.
-    epoch, index: where the next patch must start; index -1 if a whole view is needed. shown: the last position that was shown;
-        a whole view before it is outdated.
-    arguments: of views and windows, by their version: the last ones that the server has accepted, and newer ones that it may
-        still refuse. version: the newest. shown_version: of those that the shown view was made with.
-        opened_version: of those that the last subscription began with.
-    presence: what other viewers see of this one, as JSON. query: the aggregate that is watched, if it is no document.
+    wire_id: the ID of the open subscription, or 0.
+    outstanding: bytes delivered to the application and not yet consumed.
+    lost_id: the ID of the subscription on a lost connection. The next subscription reuses it, so that the gateway recognizes
+        the watch and the document sees no disconnect.
+    epoch, index: where the next patch must start. The index is -1 if a full view is needed.
+    shown: the last delivered position. A full view from an earlier position is stale.
+    arguments: the arguments of views and windows, by version: the last accepted ones, and newer ones that may yet be rejected.
+    version: the newest version of the arguments.
+    shown_version: the version from which the delivered view was computed.
+    opened_version: the version with which the last subscription was opened.
+    presence: this viewer's presence value, as JSON.
+    query: the aggregate that is watched instead of a document, if any.
     """
 
     __slots__ = (
@@ -77,22 +80,22 @@ class WatchState:
         self.epoch = wanted.epoch
         self.index = wanted.index
         self.shown = (0, -1)
-        self.credit_max = min(credit_max, CREDIT_BYTES_MAX)  # or `grant` would wait for more than can come
+        self.credit_max = min(credit_max, CREDIT_BYTES_MAX)  # otherwise `grant` waits for more than can arrive
         self.wire_id = self.lost_id = 0
         self.outstanding = 0
         self.granted_late = 0
         self.failures = 0
 
     def lose(self) -> None:
-        """The connection is lost."""
+        """Handle the loss of the connection."""
         self.wire_id, self.lost_id = 0, self.wire_id or self.lost_id
 
     def open(self, wire_id: int) -> Operation:
-        """Open a subscription. Bytes that are not consumed yet reduce its credit."""
+        """Open a subscription. Unconsumed bytes reduce its initial credit."""
         self.wire_id, self.lost_id = wire_id, 0
         self.opened_version = self.version
         self.granted_late = 0
-        if self.shown_version != self.version:  # the shown view was made with other arguments
+        if self.shown_version != self.version:  # the delivered view was computed from other arguments
             self.start_over()
         operation = self._operation(wire_id, Kind.WATCH)
         operation.arguments, operation.version = self.arguments[self.version], self.version
@@ -105,15 +108,17 @@ class WatchState:
         return operation
 
     def ask(self, wanted: Asked | Presented, wire_id: int) -> Operation | None:
-        """Change the arguments or the presence. Returns the operation for the open subscription; None if there is none, because
-        the next one is opened with them."""
+        """Change the arguments or the presence, and return the operation to send.
+
+        Returns None if no subscription is open, because the next one will carry the new values.
+        """
         if isinstance(wanted, Presented):
             self.presence = wanted.value
             operation = self._operation(wire_id, Kind.PRESENT)
             operation.shown = wanted.value
         else:
             if not self.wire_id and self.version:
-                self.refuse(self.version)  # nobody has asked for them, or nobody will answer
+                self.refuse(self.version)  # they were never sent, or their reply will never arrive
             self.arguments[wanted.version], self.version = wanted.arguments, wanted.version
             operation = self._operation(wire_id, Kind.ARGUMENTS)
             operation.arguments, operation.version = wanted.arguments, wanted.version
@@ -121,11 +126,11 @@ class WatchState:
         return operation if self.wire_id else None
 
     def wants(self, asked: Asked | Presented) -> bool:
-        """Whether these are still the newest arguments, or the newest presence."""
+        """Whether `asked` holds the newest arguments or presence."""
         return asked.version == self.version if isinstance(asked, Asked) else asked.value == self.presence
 
     def refuse(self, version: int) -> None:
-        """The server has not taken the arguments of this version, so the newest others hold. 0 is the presence."""
+        """Discard rejected arguments and fall back to the newest remaining version. Version 0 clears the presence."""
         if not version:
             self.presence = b""
         elif len(self.arguments) > 1:
@@ -142,7 +147,7 @@ class WatchState:
         return Operation(wire_id, kind.value, self.document.space, self.document.key, "")
 
     def fit(self, delta: Delta) -> Fit:
-        """How a delta fits to what was shown. If it can be shown, the position moves on."""
+        """Classify a delta, and advance the position if the delta can be delivered."""
         here = (self.epoch, self.index, self.shown_version)
         there = (delta.epoch, delta.index, delta.arguments)
         if delta.reset:
@@ -159,13 +164,13 @@ class WatchState:
         return Fit.SHOW
 
     def consumed(self, size: int) -> int:
-        """The application has consumed this many bytes. Returns the credit to grant now."""
+        """Record that the application has consumed `size` bytes, and return the credit to grant now."""
         size = min(size, self.outstanding)
         self.outstanding -= size
         return self.grant(size)
 
     def grant(self, size: int) -> int:
-        """Collect credit, and return it once it is half of the limit. This saves frames."""
+        """Accumulate credit, and return it once it reaches half of the limit. Batching grants saves frames."""
         self.granted_late += size
         if not self.wire_id or 2 * self.granted_late < self.credit_max:
             return 0
@@ -173,11 +178,11 @@ class WatchState:
         return due
 
     def after(self, failure: Failure) -> After:
-        """The next step after the server has ended the subscription with this failure."""
+        """Decide what to do after the server has ended the subscription with this failure."""
         if failure.reason in _START_OVER:
             return After.START_OVER
         return After.RESUME if failure.retryable or failure.reason == OutcomeUnknown.reason else After.END
 
     def start_over(self) -> None:
-        """Ask for a whole view with the next subscription."""
+        """Request a full view in the next subscription."""
         self.epoch, self.index = 0, -1

@@ -1,12 +1,12 @@
-"""The client's writes to one document: their sequence numbers, and what a reply to one means for the others.
+"""A client's writes to one document: their sequence numbers, and the effect of each reply on the other writes.
 
-A write gets its number when it is first sent. A refused write may have used its number or not. If not, the server refuses the
-next write with the number that it expects, and all writes without a reply get new numbers from there. A number that is known to
-be used never goes to another write. Nor does one that a lost copy may still use: the client goes on with a new session then.
+A write gets its sequence number when it is first sent. A rejected write may or may not have consumed its number. If it has not,
+the server rejects the next write and reports the expected number, and the client renumbers all unanswered writes from there. A
+number that is known to be consumed is never reassigned. Neither is one that a lost attempt may still consume; the client starts
+a new session instead.
 
-The server remembers a limited number of sessions for each document. If it has forgotten this one, the client goes on with a new
-session. Writes that may have run in the old session get OUTCOME_UNKNOWN. The others run in the new one, still once and in
-order.
+The server keeps a limited number of sessions per document. If it has evicted this one, the client starts a new session. Writes
+that may have executed in the old session fail with OUTCOME_UNKNOWN. The others execute in the new one, still once and in order.
 """
 
 from __future__ import annotations
@@ -42,12 +42,13 @@ _BOUNDS = frozenset(error.reason for error in (Overloaded, StorageFull))
 
 
 class Pending:
-    """An intent without a known result.
+    """A submitted operation whose result is not yet known.
 
-    wire_id: the id of the attempt in flight, 0 between attempts. ambiguous: a lost attempt may have run.
-    floor: the last number that was known to be used when the attempt was sent. Its reply can be older than later news.
-    patience: how many times the usual time a reply may take. It grows when time runs out, because the network may be slow.
-    settled: the application has its reply. After a timeout the write may still be sent, to keep the order of later ones.
+    wire_id: the ID of the attempt in flight, or 0 between attempts.
+    ambiguous: whether a lost attempt may have executed.
+    floor: the last sequence number known to be consumed when the attempt was sent. Its reply may predate later ones.
+    patience: a multiplier for the reply timeouts. It grows after a timeout, because the network may be slow.
+    settled: whether the application has its reply. A write that timed out may still be resent, to keep later writes in order.
     """
 
     __slots__ = (
@@ -81,7 +82,7 @@ class Pending:
 
 
 class Verdict(enum.Enum):
-    """What a reply means for its write."""
+    """The effect of a reply on a write: the write is finished, or must be resent immediately or after a delay."""
 
     FINAL = "final"
     RESEND = "resend"
@@ -89,15 +90,17 @@ class Verdict(enum.Enum):
 
 
 class DocumentWrites:
-    """The writes of one document and their numbers.
+    """The queue of a client's writes to one document, with their sequence numbers.
 
-    sent: writes with a number and without a reply, in order. waiting: writes without a number.
-    blocked: nothing is sent until all attempts in flight have a reply and the pause is over. Then all of `sent` is sent again
-        in order; when probing, only the first. failed: whether an attempt has failed since they were sent last.
-    tainted: a write was refused while an earlier copy of it may still run and use a number that seems free.
-    refusal: the limit of the server that the document's writes have met since the last one that was accepted.
-    overloaded: of the refusals because the cluster has no room, the one that says to come again last; until nothing waits any
-        more. Writes that came behind it meet a gap and no refusal, but they are late for the same reason.
+    sent: numbered writes that have no final reply, in order.
+    waiting: writes that have no number yet.
+    blocked: nothing is sent until all attempts in flight are answered and the backoff has expired. Then all of `sent` is resent
+        in order, or only the first write when probing.
+    failed: whether an attempt has failed since the writes were last sent.
+    tainted: a write was rejected while an earlier attempt of it may still execute and consume a number that appears free.
+    refusal: the server limit that the writes have hit since the last accepted write.
+    overloaded: the overload rejection with the latest retry time, kept until no writes are queued. Later writes only get a
+        sequence gap error, but they are delayed for the same reason.
     """
 
     __slots__ = (
@@ -151,7 +154,7 @@ class DocumentWrites:
 
     @property
     def idle(self) -> bool:
-        """Whether the application uses nothing of this document now."""
+        """Whether the application has no pending writes or watches on this document."""
         return not (self.sent or self.waiting or self.in_flight or self.watches)
 
     def saw(self, epoch: int, index: int) -> None:
@@ -160,15 +163,15 @@ class DocumentWrites:
             self.position = (epoch, index)
 
     def interrupted(self, now_ms: float) -> None:
-        """The connection is lost: send all writes without a reply again."""
+        """Schedule all unanswered writes for resending, after the connection was lost."""
         self.in_flight = 0
         self.blocked = True
         self.resend_at_ms = now_ms
         self.expected = None
 
     def judge(self, pending: Pending, failure: Failure | None) -> Verdict:
-        """What the reply to an attempt means, and which numbers are used."""
-        if failure is None or failure.reason != SequenceGap.reason:  # a gap only follows from an earlier refusal
+        """Classify the reply to an attempt, and record which sequence numbers are consumed."""
+        if failure is None or failure.reason != SequenceGap.reason:  # a gap is only the result of an earlier rejection
             self.refusal = failure if failure is not None and failure.reason in _BOUNDS else None
         if failure is None or is_outcome(failure):
             self._consumed(pending.sequence)
@@ -178,19 +181,19 @@ class DocumentWrites:
         if reason == SequenceGap.reason:
             return self._resend_from(expected, pending)
         if reason == KeyReused.reason and pending.renumbered and expected is not None:
-            # A late copy of another write has used the number. This write has not run.
+            # A delayed attempt of another write has consumed the number. This write has not executed.
             self.reused = True
             return self._resend_from(expected, pending)
         if reason == OutcomeUnknown.reason and expected is not None:
             if expected > 0:
-                self._consumed(pending.sequence)  # the document knows the session, but not this reply any more
+                self._consumed(pending.sequence)  # the document has the session but has evicted this reply
                 return Verdict.FINAL
             self.forgotten = True
             return self._again()
         if failure.applied != "no":
             pending.ambiguous = True
         if failure.retryable or reason == OutcomeUnknown.reason:
-            return Verdict.RESEND_LATER  # the document has not decided, so sending it again shows the result
+            return Verdict.RESEND_LATER  # the document has stored no outcome yet, so a retry will reveal the result
         self.tainted = self.tainted or pending.ambiguous
         return Verdict.FINAL
 
@@ -201,25 +204,27 @@ class DocumentWrites:
         if expected is None:
             return Verdict.RESEND_LATER
         if expected <= pending.floor:
-            self.forgotten = True  # the document has forgotten the session
+            self.forgotten = True  # the document has evicted the session
         self.expected = expected
         return self._again()
 
     def _again(self) -> Verdict:
-        """Send again at once, or after a pause if it failed before."""
+        """Resend immediately, or with backoff after repeated failures."""
         return Verdict.RESEND if self.failures < 2 else Verdict.RESEND_LATER
 
     def renumber(self, make_session: Callable[[], bytes]) -> list[Pending]:
-        """Give the writes without a reply their numbers for the next attempt. Returns those that cannot be sent again, because
-        they may have run or may still run. Nothing may be in flight.
+        """Assign sequence numbers to the unanswered writes for the next attempt. No attempt may be in flight.
 
-        A write with a lost copy never gets another number in its session, because the copy could run with the old one too. It
-        moves to a new session if a gap keeps the copy from ever running, and is given up otherwise. After new numbers only the
-        first write is sent, and the others after its reply. A late copy may have used its number, and then no write may
-        overtake it. The numbers of a tainted session are not given again: each might meet a copy of another write.
+        Returns the writes that cannot be resent because they may have executed or may still execute.
+
+        A write with a lost attempt is never renumbered within its session, because the lost attempt could also execute under
+        the old number. The write moves to a new session if a gap prevents that attempt from ever executing, and is abandoned
+        otherwise. After renumbering, only the first write is sent, and the others wait for its reply: a delayed attempt may
+        have consumed its number, and no later write may then overtake it. The numbers of a tainted session are never
+        reassigned, because each could collide with a delayed attempt of another write.
         """
         assert self.in_flight == 0
-        if self.expected is not None:  # another write may have used this number since the server told it
+        if self.expected is not None:  # another write may have consumed this number since the server reported it
             self.expected = max(self.expected, self.consumed_through + 1)
         given_up: list[Pending] = []
         moves = self.expected is not None and bool(self.sent) and (self.reused or self.expected < self.sent[0].sequence)
@@ -252,13 +257,13 @@ class DocumentWrites:
 
 
 def is_outcome(failure: Failure) -> bool:
-    """Whether the document has taken the write and keeps this answer, so that no copy of it can run any more."""
+    """Whether the document has stored this failure as the write's outcome, so that no other attempt can execute."""
     reason = failure.reason
     return reason in _CONSUMING or (reason == PermissionDenied.reason and failure.details.get("consumed") == "yes")
 
 
 def after_lost_attempt(reply: Reply) -> Reply:
-    """The last reply to a write that has a lost copy, for the application. A refusal speaks only for its own attempt."""
+    """Adjust the final reply to a write that has a lost attempt. A rejection proves nothing about the lost attempt."""
     if reply.failure is None or is_outcome(reply.failure):
         return reply
     return replace(reply, failure=replace(reply.failure, applied="unknown"))
@@ -269,21 +274,21 @@ def _number(text: str | None) -> int | None:
 
 
 def refusal(intent: Intent, queued: int, queued_max: int, payload_bytes_max: int) -> ClusterError | None:
-    """Why an intent is refused without being sent; None if it is accepted."""
+    """Return the error with which the client rejects an intent locally, or None if it accepts the intent."""
     if queued >= queued_max:
-        return Overloaded(f"{queued_max} operations wait for an answer", limit="queued_max", retry_after_ms=100)
+        return Overloaded(f"at most {queued_max} operations may await a reply", limit="queued_max", retry_after_ms=100)
     return excess(intent.payload, payload_bytes_max)
 
 
 def excess(payload: bytes, payload_bytes_max: int) -> ClusterError | None:
-    """Why no gateway takes this payload; None if it does."""
+    """Return an error if the payload exceeds the gateway's size limit, or else None."""
     if len(payload) > payload_bytes_max:
-        return TooLarge(f"a payload has at most {payload_bytes_max} bytes", limit="payload_bytes_max")
+        return TooLarge(f"the payload must be at most {payload_bytes_max} bytes", limit="payload_bytes_max")
     return None
 
 
 def read_operation(pending: Pending) -> Operation:
-    """A read of at least the position that the application has seen."""
+    """Build a read that requires at least the last position that the application has seen."""
     intent = pending.intent
     operation = Operation(0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
     operation.consistency = intent.consistency
@@ -296,7 +301,7 @@ def read_operation(pending: Pending) -> Operation:
 
 
 def rewound_to(failure: Failure | None) -> tuple[int, int] | None:
-    """Where the document is, if a read was refused for a position of an earlier epoch."""
+    """Return the document's current position if a read was rejected for naming a position in an earlier epoch."""
     if failure is None or failure.reason != PositionRewound.reason:
         return None
     epoch, index = map(_number, failure.details.get("current", "").partition(".")[::2])
@@ -304,15 +309,15 @@ def rewound_to(failure: Failure | None) -> tuple[int, int] | None:
 
 
 def write_operation(pending: Pending, acked_through: int) -> Operation:
-    """A write with its number."""
+    """Build a write operation with its sequence number."""
     intent = pending.intent
     names = (0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
     return Operation(*names, b"", pending.sequence, acked_through)
 
 
 def out_of_time(pending: Pending) -> Failure:
-    """The failure that answers an intent whose time is up."""
+    """The failure to report for an intent that has timed out."""
     if pending.intent.kind != Kind.READ and (pending.wire_id or pending.ambiguous):
-        return failure_of(OutcomeUnknown("no answer within the operation's time; it was sent and may have run or run yet"))
+        return failure_of(OutcomeUnknown("the operation timed out; it may have been applied, or may still be applied"))
     said = None if pending.intent.kind == Kind.READ else pending.document.refusal
-    return said or failure_of(Unavailable("no answer within the operation's time; nothing was changed"))
+    return said or failure_of(Unavailable("the operation timed out; nothing was changed"))

@@ -1,4 +1,4 @@
-"""Converts the errors of `cluster.errors` to `Failure`, the form in which they travel, and back."""
+"""Conversion between the errors of `cluster.errors` and `Failure`, their wire form."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from cluster.session.operations import Failure
 
 
 def failure_of(error: ClusterError) -> Failure:
-    """The form in which an error travels inside the cluster."""
+    """Convert an error to its wire form."""
     return Failure(error.reason, error.message, error.retryable, error.applied.value, error.retry_after_ms, dict(error.details))
 
 
 def error_of(failure: Failure) -> ClusterError:
-    """The error of a failure. An unknown reason, from a newer release, becomes a general error with the same consequences."""
+    """Convert a failure to an error. An unknown reason from a newer release becomes a generic error that is handled alike."""
     kind = _by_reason().get(failure.reason)
     if kind is None:
         kind = Unavailable if failure.retryable else OutcomeUnknown if failure.applied == "unknown" else OperatorError
@@ -32,5 +32,5 @@ def _by_reason() -> dict[str, type[ClusterError]]:
         waiting.extend(kinds[-1].__subclasses__())
     found: dict[str, type[ClusterError]] = {}
     for kind in sorted(kinds, key=lambda each: each.__module__ != ClusterError.__module__):
-        found.setdefault(kind.reason, kind)  # other modules have classes that borrow a public reason
+        found.setdefault(kind.reason, kind)  # classes in other modules reuse public reasons
     return found

@@ -1,15 +1,15 @@
-"""Idempotency keys whose answers a document no longer keeps. A repeat of one gets OutcomeUnknown, and never runs.
+"""Tombstones for idempotency keys whose responses were evicted. A retry with such a key gets OutcomeUnknown and never executes.
 
-The session table drops the least recently used key when it is full. The key is then kept here for a fixed time: KEPT_MS, or
-GATEWAY_KEPT_MS if a gateway made it for a call that came without one. So a key protects for that time, however many others are
-used meanwhile.
+When the session table is full, it evicts the least recently used key. The key is then retained here for a fixed time: KEPT_MS,
+or GATEWAY_KEPT_MS if a gateway generated it for a call without a key. A key therefore prevents duplicates for that long,
+regardless of how many other keys are used.
 
-Time is that of log entries, so all replicas drop the same keys. Clocks can jump, so between two keys at most STEP_MS_MAX count.
-That only keeps the few keys of quiet documents for longer.
+Time comes from log entries, so all replicas expire the same keys. Because clocks can jump, at most STEP_MS_MAX is counted
+between two keys. The only side effect is that rarely used documents retain their few keys for longer.
 
-Invariant: no key goes before its time. If there are KEYS_MAX, new ones are refused until the oldest have expired.
+Invariant: no key expires early. At KEYS_MAX, new keys are rejected until the oldest have expired.
 
-Of each key only the last bytes are kept. Keys are hashes or random, so two of them practically never have the same.
+Only the last bytes of each key are stored. Keys are hashes or random, so collisions are negligible.
 """
 
 from __future__ import annotations
@@ -27,30 +27,38 @@ GATEWAY_KEPT_MS: Final = 12_000
 ON_ITS_WAY_MS: Final = 2_000
 STEP_MS_MAX: Final = 1_000
 KEYS_MAX: Final = 262_144
-"""Keys of either kind at one document: 870 a second that clients chose, 21,000 that gateways made."""
+"""The limit per document and kind of key. It sustains 870 client keys, or 21,000 gateway keys, per second."""
 DIGEST_BYTES: Final = 8
 BLOCK_BYTES: Final = 2_048 * DIGEST_BYTES
 """Keys expire in blocks of this size."""
 MEMORY_BYTES: Final = 100
-"""Memory of one key."""
+"""The memory used per key."""
 
 
 def repeatable_ms(key: bytes) -> int:
-    """For how long after its first attempt a command may be repeated under this key. The rest of the time that the key is kept
-    is for an attempt that is on its way.
+    """How long after its first attempt a command may be retried with this key.
+
+    The rest of the key's retention period is a margin for an attempt in flight.
     """
     return (GATEWAY_KEPT_MS if made_by_gateway(key) else KEPT_MS) - ON_ITS_WAY_MS
 
 
 class KeyBlock(Struct, frozen=True, array_like=True):
-    """Keys that were dropped one after the other. newest_ms: when the last of them was, by `StoredKeys.clock_ms`."""
+    """A block of consecutively evicted idempotency keys, which expire together.
+
+    newest_ms: when the last key was evicted, by `StoredKeys.clock_ms`.
+    """
 
     newest_ms: int
     digests: bytes
 
 
 class StoredKeys(Struct, frozen=True, array_like=True):
-    """Keys of one kind, oldest first. clock_ms: the time that has counted so far. entry_ms: the newest key's entry."""
+    """The stored form of the evicted idempotency keys of one kind (client or gateway), oldest first.
+
+    clock_ms: the retention clock, which is the total time counted so far.
+    entry_ms: the time of the log entry that evicted the newest key.
+    """
 
     clock_ms: int = 0
     entry_ms: int = 0
@@ -58,13 +66,19 @@ class StoredKeys(Struct, frozen=True, array_like=True):
 
 
 class StoredForgottenKeys(Struct, frozen=True, array_like=True):
-    """All forgotten keys, as they are stored in the record. chosen: by clients. made: by gateways."""
+    """The evicted idempotency keys of a document, as stored in its checkpoint.
+
+    chosen: keys that clients chose.
+    made: keys that gateways generated.
+    """
 
     chosen: StoredKeys = StoredKeys()
     made: StoredKeys = StoredKeys()
 
 
 class _Block:
+    """The mutable, in-memory form of a `KeyBlock`: evicted idempotency keys that expire together."""
+
     __slots__ = ("digests", "newest_ms")
 
     def __init__(self, newest_ms: int, digests: bytes = b"") -> None:
@@ -77,7 +91,10 @@ class _Block:
 
 
 class _Keys:
-    """Keys of one kind. kept_ms: for how long."""
+    """An expiring set of evicted idempotency keys of one kind (client or gateway).
+
+    kept_ms: the retention period.
+    """
 
     __slots__ = ("_blocks", "_clock_ms", "_entry_ms", "_kept_ms", "digests")
 
@@ -105,8 +122,9 @@ class _Keys:
         return len(self.digests) >= KEYS_MAX and self._blocks[0].newest_ms + self._kept_ms > self._clock_at(now_ms)
 
     def _clock_at(self, now_ms: int) -> int:
-        """The time that has counted when a key comes now. While new keys are refused, all time counts, or they always would
-        be.
+        """The value of the retention clock if a key were added now.
+
+        While the set is full, elapsed time counts without the cap. Otherwise no key would ever expire.
         """
         passed_ms = now_ms - self._entry_ms
         return self._clock_ms + (passed_ms if len(self.digests) >= KEYS_MAX else min(passed_ms, STEP_MS_MAX))
@@ -117,7 +135,10 @@ class _Keys:
 
 
 class ForgottenKeys:
-    """The forgotten keys of one document. now_ms: the time of the entry that is applied."""
+    """The set of idempotency keys that one document has recently evicted from its session table.
+
+    In its methods, `now_ms` is the time of the log entry being applied.
+    """
 
     __slots__ = ("_chosen", "_made")
 
@@ -133,15 +154,15 @@ class ForgottenKeys:
         return key[-DIGEST_BYTES:] in self._like(key).digests
 
     def add(self, key: bytes, now_ms: int) -> None:
-        """Keep a key that the session table drops now."""
+        """Retain a key that the session table is evicting."""
         self._like(key).add(key[-DIGEST_BYTES:], now_ms)
 
     def full(self, key: bytes, now_ms: int) -> bool:
-        """Whether there is no room for another key like this one."""
+        """Whether the set is at capacity for keys of this kind."""
         return self._like(key).full(now_ms)
 
     def stored(self) -> StoredForgottenKeys:
-        """The keys as they are stored in the record. Equal keys give equal values."""
+        """The keys as stored in the checkpoint. The result is deterministic."""
         return StoredForgottenKeys(self._chosen.stored(), self._made.stored())
 
     def _like(self, key: bytes) -> _Keys:

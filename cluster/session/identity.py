@@ -1,10 +1,10 @@
-"""Session ids, and the keys that gateways make for calls without an idempotency key. Both have 16 bytes.
+"""Session IDs, and the idempotency keys that gateways generate for calls without one. Both are 16 bytes long.
 
-A session id begins with the time of its creation (UUID version 7, RFC 9562 5.7).
+A session ID starts with its creation time (UUID version 7, RFC 9562 section 5.7).
 
-The time lets a document forget old sessions. It refuses unknown sessions that are as old as a forgotten one, instead of running
-their writes a second time. An id from the future would make it refuse the sessions of all other clients, so gateways check the
-time.
+The timestamp lets a document evict old sessions safely: it rejects any unknown session that is at least as old as an evicted
+one, rather than executing its writes twice. An ID from the future would make it reject the sessions of all other clients, so
+gateways validate the timestamp.
 """
 
 from __future__ import annotations
@@ -15,15 +15,16 @@ IDENTITY_BYTES = 16
 TIME_BYTES = 6
 RANDOM_BYTES = IDENTITY_BYTES - TIME_BYTES
 AHEAD_MS_MAX = 5_000
-"""How far a client's clock may be ahead of the gateway's. It is also how long a client with such a clock can keep others from
-using a document: when the document forgets its session, older ones are refused."""
+"""How far a client's clock may be ahead of the gateway's. This also bounds how long such a client can lock others out of a
+document, because evicting its session makes the document reject all older ones.
+"""
 GATEWAY_KEY_RANDOM_BYTES = 12
 _GATEWAY_KEY = bytes(IDENTITY_BYTES - GATEWAY_KEY_RANDOM_BYTES)
-"""How such a key begins. No session id does, because that would be from 1970, and no hash of a client's key."""
+"""The prefix of gateway-generated keys. No session ID has it (it would date from 1970), nor does the hash of a client's key."""
 
 
 def new_identity(now_ms: int, random_bytes: bytes) -> bytes:
-    """A new id. now_ms: Unix milliseconds. random_bytes: 10 of them."""
+    """Build a session ID from a Unix time in milliseconds and 10 random bytes."""
     assert len(random_bytes) == RANDOM_BYTES
     assert 0 <= now_ms < 1 << 48
     rest = bytearray(random_bytes)
@@ -33,7 +34,7 @@ def new_identity(now_ms: int, random_bytes: bytes) -> bytes:
 
 
 def check_identity(what: str, identity: bytes, now_ms: int) -> None:
-    """Raise InvalidRequest unless these are 16 bytes in the form of a UUID version 7 whose time is not ahead of `now_ms`."""
+    """Raise InvalidRequest unless `identity` is a UUID version 7 whose time is at most AHEAD_MS_MAX ahead of `now_ms`."""
     if len(identity) != IDENTITY_BYTES or identity[6] >> 4 != 7 or identity[8] >> 6 != 2:
         raise InvalidRequest(f"{what} must be the 16 bytes of a UUID version 7, got {len(identity)} bytes")
     made_ms = int.from_bytes(identity[:TIME_BYTES], "big")
@@ -42,12 +43,12 @@ def check_identity(what: str, identity: bytes, now_ms: int) -> None:
 
 
 def gateway_key(random_bytes: bytes) -> bytes:
-    """A key for a call that came without one. random_bytes: GATEWAY_KEY_RANDOM_BYTES of them."""
+    """Build an idempotency key from GATEWAY_KEY_RANDOM_BYTES random bytes, for a call that has no key."""
     key = _GATEWAY_KEY + random_bytes
     assert len(key) == IDENTITY_BYTES
     return key
 
 
 def made_by_gateway(key: bytes) -> bool:
-    """Whether a gateway made this idempotency key, so that only that gateway repeats it."""
+    """Whether a gateway generated this idempotency key, in which case only that gateway retries with it."""
     return key.startswith(_GATEWAY_KEY)

@@ -1,7 +1,7 @@
-"""Operations, replies and deltas, as they travel inside a node and between nodes.
+"""The operations, replies and deltas that are passed within a node and between nodes.
 
-The gateway makes them from the public protocol, and all layers below use them unchanged. Many of them are forwarded to another
-node with one call of the encoder.
+The gateway builds them from the public protocol, and all lower layers use them unchanged. A batch of them is forwarded to
+another node with a single call to the encoder.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from cluster.payloads import Payload
 
 
 class Kind(enum.IntEnum):
-    """The kinds of operations. Their numbers are sent to other nodes and never change."""
+    """The kind of a client operation. The values are part of the peer protocol and never change."""
 
     CREATE = 1
     SEND = 2
@@ -44,25 +44,26 @@ class Kind(enum.IntEnum):
 COMMAND_KINDS = frozenset(
     (Kind.CREATE, Kind.SEND, Kind.DELETE, Kind.ANSWER, Kind.REPAIR, Kind.THAW, Kind.FORK, Kind.DELIVER, Kind.ERASE)
 )
-"""Operations that go through the log. All others only read."""
+"""The operations that go through the log. All others are read-only."""
 
 
 TAKES_CROWDS = 1
-"""A gateway's node passes on what leaders send to crowds (`cluster.core.clients.watch_groups`). Nodes of 0.1 do not."""
+"""A capability flag: the gateway's node supports watch groups (`cluster.core.clients.watch_groups`). Nodes of 0.1 do not."""
 
 
 DELTA_OVERHEAD_BYTES = 32
 EMITTED_OVERHEAD_BYTES = 16
-"""A delta and an emitted event cost so much of a watch's credit, beside their contents (documents.proto)."""
+"""The watch credit that a delta and an emitted event consume in addition to their contents (documents.proto)."""
 CREDIT_BYTES_MAX = 4 * 1024 * 1024
-"""Gateways give a watch no more credit, and do not say so if it has asked for more."""
+"""The maximum credit of a watch. Gateways silently cap larger requests."""
 
 
 class Consistency(enum.IntEnum):
-    """How recent the result of a read must be.
+    """The consistency level of a read.
 
-    LINEARIZABLE: it has every command that was acknowledged before the read began. AT_LEAST: it has reached a position. Any
-    replica may answer. ANY: whatever a replica has, also one that lags behind.
+    LINEARIZABLE: the result reflects every command that was acknowledged before the read began.
+    AT_LEAST: the result is at or after a given position. Any replica may serve it.
+    ANY: the result is the current state of any replica, even a lagging one.
     """
 
     LINEARIZABLE = 0
@@ -71,10 +72,11 @@ class Consistency(enum.IntEnum):
 
 
 class Cause(Struct, frozen=True, array_like=True, order=True, gc=False):
-    """A log entry on which something that documents exchange depends (`cluster.shard.model.causes`).
+    """A causal dependency: the log entry on which data exchanged between documents depends (`cluster.shard.model.causes`).
 
-    start: the first key hash of the entry's shard. Unlike the id of the shard, it has an owner even if the split that created
-    the shard is lost. line: see `cluster.archive.logs`.
+    start: the first key hash of the entry's shard. Unlike a shard ID, it has an owner even if the split that created the shard
+        is lost.
+    line: the lineage of the shard's log (`cluster.archive.logs`).
     """
 
     start: int
@@ -83,34 +85,35 @@ class Cause(Struct, frozen=True, array_like=True, order=True, gc=False):
 
 
 class _Alias(str):
-    """Another name for a field of the same struct. It is replaced with the field's own descriptor, so it costs nothing."""
+    """An alias for another field of the same struct. It is replaced by that field's descriptor, so it has no runtime cost."""
 
     def __set_name__(self, struct: type, name: str) -> None:
         setattr(struct, name, getattr(struct, self))
 
 
 class Operation(Struct, array_like=True, gc=False):
-    """One operation of a client on one document. All kinds travel in the same fields. A field that means something else in some
-    kinds has another name for that below.
+    """One client operation on one document.
 
-    id: chosen by the sender, and returned in the reply. Unique among its open operations and watches. UNWATCH has the id of the
-        WATCH that it ends.
-    principal: `agent@authority`, authenticated by the gateway.
-    key: empty for LIST, QUERY and WORK, which concern a space's documents in one shard. A client's QUERY concerns all shards.
-        Also empty for a WATCH that follows an aggregate, which the node of the gateway serves
-        (`cluster.core.clients.live_queries`).
-    channel: SEND: the handler. ADD: the tally; the node of the gateway merges these, and sends them to nobody. CONTROL: the
-        operator's call, which no client can send. READ: empty for the view; or the hash of a blob, with the number of
-        a part behind a slash; or HTTP_CHANNEL for the response to a request.
-    payload: UTF-8 JSON object of parameters (CREATE, SEND, ADD, CONTROL), {"ask", "value"} (ANSWER), an HTTP request (SEND and
-        READ to HTTP_CHANNEL), an order (WORK; REPAIR, THAW, FORK, ERASE, which no client can send), a Delivery (DELIVER, which
-        only documents send, see `cluster.documents.handlers.outbox`) or a FollowOrder (WATCH of the principal SUBSCRIBER, which
-        follows an export, see `cluster.shard.reads.subscribers`).
-    session, sequence, acked_through: identify a command, so that it runs once (`cluster.session.table`). Sequence 0: `session`
-        is an idempotency key, without an order.
-    epoch, index: READ with AT_LEAST: the position to reach. WATCH: resume after this position; index -1 asks for a full view.
-    credit: how many bytes may be in flight to the viewer of a WATCH.
-    cause: set only by leaders, on operations of their documents. The public protocol has no such field.
+    All kinds of operation share the same fields. Where a kind gives a field another meaning, an alias below names that meaning.
+
+    id: chosen by the sender and returned in the reply. It is unique among the sender's open operations and watches. UNWATCH
+        has the ID of the WATCH that it ends.
+    principal: `agent@authority`, as authenticated by the gateway.
+    key: empty for LIST, QUERY and WORK, which address all of a space's documents in one shard (a client's QUERY addresses all
+        shards). Also empty for a WATCH of an aggregate, which the gateway's node serves (`cluster.core.clients.live_queries`).
+    channel: for SEND, the handler. For ADD, the tally; the gateway's node coalesces these operations and does not forward them.
+        For CONTROL, the admin call, which clients cannot send. For READ: empty for the view, a blob's hash with a chunk number
+        after a slash, or HTTP_CHANNEL for the response to an HTTP request.
+    payload: a UTF-8 JSON object of parameters (CREATE, SEND, ADD, CONTROL), {"ask", "value"} (ANSWER), an HTTP request (SEND
+        and READ on HTTP_CHANNEL), an order (WORK; also REPAIR, THAW, FORK and ERASE, which clients cannot send), a Delivery
+        (DELIVER, which only documents send; see `cluster.documents.handlers.outbox`), or a FollowOrder (a WATCH of an export by
+        the principal SUBSCRIBER; see `cluster.shard.reads.subscribers`).
+    session, sequence, acked_through: identify a command for deduplication (`cluster.session.table`). With sequence 0, `session`
+        is an idempotency key and implies no order.
+    epoch, index: for a READ with AT_LEAST, the minimum position. For WATCH, the position to resume after; index -1 requests a
+        full view.
+    credit: for WATCH, how many bytes may be in flight to the viewer.
+    cause: set only by leaders, on operations that their documents send. The public protocol has no such field.
     """
 
     id: int
@@ -129,26 +132,25 @@ class Operation(Struct, array_like=True, gc=False):
     credit: int = 0
     cause: Cause | None = None
 
-    # READ, WATCH, ARGUMENTS: of views and windows, empty for none. WATCH, ARGUMENTS: the client's number for them.
+    # READ, WATCH, ARGUMENTS: the arguments of views and windows, or empty. WATCH, ARGUMENTS: their version.
     arguments = cast(bytes, _Alias("payload"))
     version = cast(int, _Alias("sequence"))
 
-    # WATCH of a document: what others see of the viewer, as JSON, empty for nothing; and TAKES_CROWDS if the sender's node
-    # does.
+    # WATCH of a document: the viewer's presence as JSON, or empty; and TAKES_CROWDS if the sender's node supports watch groups.
     presence = cast(str, _Alias("channel"))
     sender_takes = cast(int, _Alias("acked_through"))
 
-    # ARGUMENTS, PRESENT: the id of the watch. PRESENT: its new presence.
+    # ARGUMENTS, PRESENT: the ID of the watch. PRESENT: its new presence.
     watch = cast(int, _Alias("credit"))
     shown = cast(bytes, _Alias("payload"))
 
-    # UPLOAD: a part of a file for a document. upload: a secret of the uploader, who sends the file by it. size: of the file.
-    # offset: of this part; -1 asks whether the file may come. The part after the last one is empty: it is answered when the
-    # file is safe.
+    # UPLOAD: a chunk of a file for a document. `upload` is a secret with which the uploader later refers to the file, and
+    # `size` is the size of the file. `offset` is the chunk's offset; -1 asks whether the upload is allowed. A final empty chunk
+    # is acknowledged once the file is durable.
     upload = cast(str, _Alias("channel"))
     size = cast(int, _Alias("credit"))
     offset = cast(int, _Alias("index"))
-    # The leader's own note: the shard's time when this arrived.
+    # Set by the leader for its own use: the shard's time when the operation arrived.
     arrived_ms = cast(int, _Alias("epoch"))
 
     # LIST
@@ -156,34 +158,36 @@ class Operation(Struct, array_like=True, gc=False):
     page_token = cast(bytes, _Alias("payload"))
     page_size = cast(int, _Alias("credit"))
 
-    # LIST, QUERY: the end of the shard's interval in the sender's map; -1 if it is not given.
+    # LIST, QUERY: the end of the shard's hash range in the sender's shard map, or -1 if not given.
     shard_end = cast(int, _Alias("index"))
 
-    # QUERY, WATCH without a key: the name of an aggregate, or of one of its indexes, `Market.listed`. To a shard: the hash of
-    # the code that has it.
+    # QUERY, WATCH without a key: the name of an aggregate or of one of its indexes, such as `Market.listed`. When sent to a
+    # shard, also the hash of the code that defines it.
     aggregate = cast(str, _Alias("channel"))
     code_hash = cast(bytes, _Alias("session"))
-    # Which page of an index, as JSON (`cluster.documents.views.indexes.Question`); or, to follow an aggregate, the token after
-    # which changes are wanted, as JSON (a leader gets a `cluster.shard.reads.changes.Cursor`); or empty.
+    # One of: the requested page of an index, as JSON (`cluster.documents.views.indexes.Question`); for a feed, the resume token
+    # as JSON (a leader receives a `cluster.shard.reads.changes.Cursor`); or empty.
     page = cast(bytes, _Alias("payload"))
-    # The leader's own note: the answer has all changes up to this log entry (`cluster.shard.reads.totals`).
+    # Set by the leader for its own use: the result includes all changes up to this log entry (`cluster.shard.reads.totals`).
     last_change = cast(int, _Alias("epoch"))
-    # 1: the answer comes when it is another one than that with the mark `known`, which the leader of this term has given
-    # (`cluster.shard.reads.live_queries`). Leaders of 0.2 answer at once.
+    # If `waits` is 1, the query is a long poll: the leader responds once the result differs from version `known`, which the
+    # leader of term `known_term` issued (`cluster.shard.reads.live_queries`). Leaders of 0.2 respond immediately.
     waits = cast(int, _Alias("acked_through"))
     known = cast(int, _Alias("sequence"))
     known_term = cast(int, _Alias("credit"))
 
     @property
     def stays(self) -> bool:
-        """Whether its stream holds it open, so that it ends with the stream: a watch, or a question that waits."""
+        """Whether the operation is a watch or a long-polling query, which stays open and ends with its stream."""
         return self.kind == Kind.WATCH or (self.kind == Kind.QUERY and self.waits > 0)
 
 
 class Failure(Struct, frozen=True, array_like=True, gc=False):
-    """An error of `cluster.errors` on its way to the client.
+    """The wire form of an error from `cluster.errors`.
 
-    reason: the class's wire name. applied: "no", "yes" or "unknown". details: ErrorInfo metadata.
+    reason: the wire name of the error class.
+    applied: whether the operation took effect: "no", "yes" or "unknown".
+    details: the ErrorInfo metadata.
     """
 
     reason: str
@@ -195,11 +199,11 @@ class Failure(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Reply(Struct, array_like=True, gc=False):
-    """The reply to an operation. `failure` is None if it succeeded.
+    """The reply to a client operation. `failure` is None if the operation succeeded.
 
-    epoch, index: the document's position after the command, or that of the read. QUERY: the epoch is the term of the leader.
-    payload: result JSON (SEND, CREATE), view or blob JSON (READ), page JSON (LIST), a Counted, a Found or the changes of a
-        feed as JSON (QUERY), empty otherwise.
+    epoch, index: the document's position after the command, or at the read. For QUERY, `epoch` is the leader's term.
+    payload: JSON for the result (SEND, CREATE), the view or blob (READ), the page (LIST), or a `Counted`, a `Found` or the
+        changes of a feed (QUERY). Otherwise empty.
     cause: set only in replies to documents.
     """
 
@@ -212,10 +216,12 @@ class Reply(Struct, array_like=True, gc=False):
 
 
 class Counted(Struct, frozen=True):
-    """An aggregate over all documents of a space.
+    """The result of an aggregate query over all documents of a space.
 
-    complete: whether all documents have the newest code that they get. documents: how many are counted. left_out: how many are
-    not, because their code has no such export, or it failed. value: the measures by name.
+    complete: whether every document has been upgraded to the newest code that applies to it.
+    documents: the number of documents included.
+    left_out: the number of documents excluded because their code has no such export, or because the export failed.
+    value: the measures, by name.
     """
 
     complete: bool
@@ -225,10 +231,12 @@ class Counted(Struct, frozen=True):
 
 
 class Found(Struct, frozen=True):
-    """A page of an index.
+    """One page of results from an index over the documents of a space.
 
-    complete: as in `Counted`. rows: the documents in order, each as `{"document": key, "value": what it exports}`. next: the
-    token for the next page; empty if this is the last one. left_out: as in `Counted`, of the whole space.
+    complete: as in `Counted`.
+    rows: the documents in order, each as `{"document": key, "value": exported value}`.
+    next: the token for the next page, or empty on the last page.
+    left_out: as in `Counted`, for the whole space.
     """
 
     complete: bool
@@ -238,10 +246,10 @@ class Found(Struct, frozen=True):
 
 
 class FeedChange(NamedTuple):
-    """The present export of a document to an aggregate that is followed.
+    """One change in a feed: the value that a document currently exports to the aggregate.
 
-    value: None if the document takes no part any more, or was deleted. after: the token with which a feed goes on behind this
-    change. It may begin some changes earlier.
+    value: None if the document was deleted or no longer contributes to the aggregate.
+    after: a token that resumes the feed after this change. The resumed feed may repeat a few earlier changes.
     """
 
     document: str
@@ -250,7 +258,11 @@ class FeedChange(NamedTuple):
 
 
 class Emitted(Struct, frozen=True, array_like=True, gc=False):
-    """An event that a handler emitted, in the command at this position. payload: JSON."""
+    """The wire form of an event that a handler emitted.
+
+    payload: the event's fields, as JSON.
+    epoch, index: the position of the command that emitted it.
+    """
 
     name: str
     payload: Payload
@@ -259,15 +271,17 @@ class Emitted(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Delta(Struct, array_like=True, gc=False):
-    """A change of a watched document. A change that the viewer may not see is an empty patch `[]` with a new position.
+    """A change of a watched document. A change that is hidden from the viewer is an empty patch `[]` with a new position.
 
-    watch: the id of the WATCH operation. epoch, index: the position after the change.
-    reset: `body` is a whole view, else a JSON Patch.
-    from_epoch, from_index, from_arguments: a patch applies only to a view at this position, made with this version of the
-        arguments. arguments: the version after it.
-    failure: ends the watch. emitted: the events after the earlier position. No other delta repeats them.
-    crowd: the number of the crowd that the watch is in from this delta on, 0 for none. It gets what its leader sends the crowd.
-    code: which code the document runs, if that is news for the viewer. See `code_name`.
+    watch: the ID of the WATCH operation.
+    epoch, index: the position after the change.
+    reset: whether `body` is a full view rather than a JSON Patch.
+    from_epoch, from_index, from_arguments: the position and arguments version of the only view to which the patch applies.
+    arguments: the arguments version after the change.
+    failure: if set, the error that ends the watch.
+    emitted: the events emitted since the previous position. No other delta repeats them.
+    crowd: the watch group that the watch belongs to from now on, or 0. The watch receives what the leader sends to the group.
+    code: identifies the document's code if the viewer does not know it yet (see `code_name`).
     cause: set only in updates for documents that link to this one.
     """
 
@@ -288,7 +302,7 @@ class Delta(Struct, array_like=True, gc=False):
 
     @property
     def credit_bytes(self) -> int:
-        """The credit of its watch that the delta takes until it is consumed."""
+        """The flow-control credit that the delta occupies until it is consumed."""
         size = len(self.body) + DELTA_OVERHEAD_BYTES
         if self.emitted:
             size += sum(len(one.name) + len(one.payload) + EMITTED_OVERHEAD_BYTES for one in self.emitted)
@@ -296,13 +310,17 @@ class Delta(Struct, array_like=True, gc=False):
 
 
 def code_name(code_hash: bytes) -> str:
-    """How pages are told which code a document runs. They only compare it."""
+    """An opaque ID of a document's code, which web pages compare to detect an upgrade."""
     return code_hash.hex()[:8]
 
 
 class PassedEvent(NamedTuple):
-    """An emitted event as applications get it. name: of its class. value: its fields. position: of the command that emitted
-    it."""
+    """An event that a handler emitted, as delivered to applications.
+
+    name: the name of the event's class.
+    value: its fields.
+    position: the position of the command that emitted it.
+    """
 
     name: str
     value: Any
@@ -310,7 +328,7 @@ class PassedEvent(NamedTuple):
 
 
 def events_of(delta: Delta) -> list[PassedEvent]:
-    """The events in a delta, in their order."""
+    """Decode the events in a delta, in order."""
     if not delta.emitted:
         return []
     return [PassedEvent(one.name, msgspec.json.decode(one.payload), Position(one.epoch, one.index)) for one in delta.emitted]

@@ -1,11 +1,12 @@
-"""Spreads clients over the gateways again after a failure.
+"""Rebalances clients across gateways after a failure.
 
-The clients of a gateway that fails go on at the others. They would stay there for good, also when it is back or replaced. So a
-gateway that serves clearly more than its share asks some of its clients to go on at those that serve fewer.
+When a gateway fails, its clients move to the others, and would stay there even after it recovers or is replaced. A gateway that
+serves clearly more than its share therefore asks some clients to move to less loaded gateways.
 
 Invariants
-- While all gateways serve about as many, or there are only a few clients, nobody is asked.
-- Whoever came or was asked is left alone for `stays_ms`. So clients that reach no other gateway are seldom disturbed.
+- No client is asked to move while the load is roughly even, or while there are only a few clients.
+- A client is not asked within `stays_ms` of connecting or of the last request. Clients that cannot reach another gateway are
+  therefore rarely disturbed.
 """
 
 from __future__ import annotations
@@ -18,16 +19,18 @@ if TYPE_CHECKING:
     import random
 
 BALANCING: Final = "BALANCING"
-"""The reason of a GoAway to a client that is asked to leave. The gateway still serves it until it has found its new place."""
+"""The GoAway reason for a client that is asked to move. The gateway keeps serving the client until it has moved."""
 
 ClientT = TypeVar("ClientT")
 
 
 @dataclass(frozen=True, slots=True)
 class SpreadRules:
-    """surplus_min, surplus_share: a gateway keeps so many clients more than its share, or this part of it if that is more.
+    """The thresholds for rebalancing clients across gateways.
 
-    asked_max: how many clients are asked at a time. stays_ms: how long they stay before they are asked.
+    surplus_min, surplus_share: a gateway may exceed its share by this many clients or by this fraction, whichever is greater.
+    asked_max: how many clients are asked to move in one round.
+    stays_ms: how long a client stays before it may be asked to move.
     """
 
     surplus_min: int = 32
@@ -46,10 +49,10 @@ def clients_to_move(
     source: random.Random,
     rules: SpreadRules = RULES,
 ) -> list[tuple[ClientT, str]]:
-    """The clients that a gateway should ask to leave, each with the gateway to go to.
+    """Choose the clients that a gateway should ask to move, each with its target gateway.
 
-    since_ms: its clients, and when each came or was last asked. others: the address of each other gateway, and how many clients
-    it serves. Behind a load balancer several have the same address.
+    since_ms: for each of the gateway's clients, when it connected or was last asked to move.
+    others: the address and client count of each other gateway. Gateways behind a load balancer share an address.
     """
     share = (len(since_ms) + sum(served for _, served in others)) / (1 + len(others))
     surplus = len(since_ms) - share
@@ -58,6 +61,6 @@ def clients_to_move(
     asked = [client for client, came_ms in since_ms.items() if now_ms - came_ms >= rules.stays_ms]
     free = [(gateway, share - served) for gateway, served in others if served < share]
     gateways, room = zip(*free, strict=True)
-    # By chance, because other gateways may send clients to the same places at the same time.
+    # Choose at random, because other gateways may be sending clients to the same targets concurrently.
     places = source.choices(gateways, room, k=min(int(surplus), rules.asked_max))
     return list(zip(asked, places, strict=False))

@@ -1,21 +1,22 @@
-"""The server's side of exactly once: a document remembers the sessions that have written to it, and their last replies.
+"""The server side of exactly-once execution: each document stores the sessions that have written to it and their last replies.
 
-The writes of a session to a document have sequence numbers from 1 on, and only the next number runs. A repeated number gets its
-first reply again, or KeyReused if the payload is different. A higher number is a gap, and the client sends again from the
-expected one. Sequence 0 marks an idempotency key: the session id is the key, it runs once, and it has no order.
+A session numbers its writes to a document from 1, and only the next sequence number executes. A duplicate number gets the
+original reply, or KeyReused if the payload differs. A higher number is a gap, and the client resends from the expected one.
+Sequence 0 marks an idempotency key: the session ID is the key, and the command executes once, in no particular order.
 
-When the table is full, the least recently used session is dropped, and `forgotten_before_ms` rises to its time of creation. An
-unknown session that is as old gets OutcomeUnknown and never runs (Raft thesis 6.3 leaves this to the implementer). Dropped
-idempotency keys do not say how old they are, so they are kept without their answers for some minutes: see `forgotten_keys`.
-Each call has a key of its own, so they have a smaller limit. Otherwise every document in use would soon have a full table.
+When the table is full, it evicts the least recently used session and raises `forgotten_before_ms` to that session's creation
+time. A write from an unknown session that is at least as old gets OutcomeUnknown and never executes (section 6.3 of the Raft
+thesis leaves this to the implementer). Idempotency keys carry no timestamp, so evicted keys are retained without their replies
+for a few minutes (see `forgotten_keys`). Keys have a lower limit than sessions, because each call uses a new one and they would
+soon fill the table of every active document.
 
-The table is part of the document's record, and is used only while entries are applied. So all replicas decide the same.
-Snapshots send each record as a whole. So the answers have a limit in bytes, too.
+The table is part of the document's checkpoint and is used only while applying entries, so all replicas decide alike. Snapshots
+send each checkpoint in one piece, so the stored replies also have a limit in bytes.
 
-Most sessions of a large table write once and never again. So those that have not written since the last record stay in its
-encoding, which takes a fifth of the memory, and is not made again for the next record.
+Most sessions in a large table write only once. Sessions that have not written since the last checkpoint therefore stay encoded,
+which takes a fifth of the memory and avoids encoding them again for the next checkpoint.
 
-Invariant: only a command that runs changes the table, so replicas at the same position have equal tables.
+Invariant: only a command that executes changes the table, so replicas at the same position have equal tables.
 """
 
 from __future__ import annotations
@@ -35,33 +36,33 @@ from cluster.session.forgotten_keys import MEMORY_BYTES as FORGOTTEN_MEMORY_BYTE
 from cluster.session.forgotten_keys import ForgottenKeys, StoredForgottenKeys
 
 CHANNELS_KEPT_MAX = 4096
-"""How many channels' checksums are cached."""
+"""The size of the cache of channel checksums."""
 
 ANSWERS_BYTES_MAX = 16 * 1024 * 1024
-"""Bytes of all answers that a document remembers after an entry. The largest record must fit a frame between nodes."""
+"""The limit on a document's stored replies, enforced after each entry. The largest checkpoint must fit into one peer frame."""
 
 ANSWER_BYTES = 32
-"""Of what the record has of an answer beside its body. It counts since version 3 of the log's semantics: a session can leave a
-thousand short answers.
+"""The checkpoint overhead of one reply, excluding its body. It counts toward the limit from log semantics version 3, because
+one session can leave a thousand short replies.
 """
 
 ANSWERS_FREED = 1 / 16
-"""Share of the limit that is freed at once since then, because all sessions are looked at."""
+"""The fraction of the limit that one eviction frees, from version 3. Eviction is batched because it scans all sessions."""
 
 SESSION_MEMORY_BYTES = 512
-"""Memory of a session that has written since the last record, without the bytes of its answers."""
+"""The memory of a session that has written since the last checkpoint, excluding its replies."""
 
 RESTED_MEMORY_BYTES = 192
-"""The same of one that has not."""
+"""The memory of a session that is held in encoded form."""
 
 LEAVING_AT_ONCE = 256
-"""Sessions that are looked up together to be dropped. To find its first entries, a dict passes all that were dropped before."""
+"""How many eviction candidates are fetched per batch. To find its first entries, a dict must skip all deleted ones."""
 
 _FINGERPRINT = struct.Struct(">II")
 
 
 class Verdict(enum.Enum):
-    """What to do with a command."""
+    """The session table's decision on a command: execute it, return a stored reply, or reject it."""
 
     RUN = "run"
     REPEAT = "repeat"
@@ -69,15 +70,19 @@ class Verdict(enum.Enum):
     GAP = "gap"
     UNKNOWN = "unknown"
     FORGOTTEN = "forgotten"
-    """An idempotency key that was used, and whose answer is gone."""
+    """The idempotency key was used before, and its reply has been evicted."""
     FULL = "full"
-    """There is no room for another idempotency key."""
+    """The document has reached its limit of idempotency keys."""
     INVALID = "invalid"
 
 
 class Answer(Struct, frozen=True, array_like=True, gc=False):
-    """A stored reply. code, body: its outcome. epoch, index: the document's position then. digest: of the command; empty if
-    other code than the document's has spelt its payload.
+    """A reply that the session table stores in order to answer retries.
+
+    code, body: the command's outcome.
+    epoch, index: the document's position after the command.
+    digest: the command's checksum, or empty if its payload was canonicalized by a version of the code other than the
+    document's.
     """
 
     sequence: int
@@ -89,7 +94,7 @@ class Answer(Struct, frozen=True, array_like=True, gc=False):
 
 
 class StoredSession(Struct, frozen=True, array_like=True):
-    """One session, as it is stored in the record."""
+    """One client session, as stored in a document's checkpoint."""
 
     session: bytes
     last: int
@@ -97,7 +102,11 @@ class StoredSession(Struct, frozen=True, array_like=True):
 
 
 class StoredTable(Struct, frozen=True, array_like=True):
-    """The whole table, as it is stored in the record. The least recently used session comes first. keys: forgotten ones."""
+    """A document's session table, as stored in its checkpoint.
+
+    sessions: ordered from least to most recently used.
+    keys: the evicted idempotency keys.
+    """
 
     forgotten_before_ms: int = 0
     sessions: list[StoredSession] = []
@@ -105,7 +114,11 @@ class StoredTable(Struct, frozen=True, array_like=True):
 
 
 class _Session:
-    """last: the newest sequence number that ran. answers: of the last numbers up to it, oldest first."""
+    """The in-memory state of one session in a document's session table.
+
+    last: the highest sequence number that has executed.
+    answers: the replies to the most recent sequence numbers, oldest first.
+    """
 
     __slots__ = ("answers", "id", "last")
 
@@ -115,7 +128,7 @@ class _Session:
         self.answers = answers
 
     def encoded(self) -> bytes:
-        """The bytes of a `StoredSession`."""
+        """Encode the session as a `StoredSession`."""
         return _encode((self.id, self.last, self.answers))
 
 
@@ -129,16 +142,16 @@ def _decoded(encoded: bytes) -> _Session:
 
 
 def payload_digest(kind: int, channel: str, payload: bytes) -> bytes:
-    """Identifies the content of a command: kind, channel and canonical payload. A repeated number must have the same.
+    """Fingerprint a command's kind, channel and canonical payload. A retry must have the same fingerprint.
 
-    A checksum and the length are enough. They only show a client its own mistake, because a session belongs to one principal.
-    And every replica computes them for every command.
+    A checksum and the length suffice: a session belongs to one principal, so the check only protects a client from its own
+    bugs. It must also be cheap, because every replica computes it for every command.
     """
     return _FINGERPRINT.pack(crc32(payload, _channel_checksum(kind, channel)), len(payload))
 
 
 def payload_digests(kinds: Iterable[int], channels: Iterable[str], payloads: list[bytes]) -> list[bytes]:
-    """The digests of many commands, at a third of the cost."""
+    """Compute `payload_digest` for a batch of commands, at a third of the cost."""
     checksums = map(crc32, payloads, map(_channel_checksum, kinds, channels))
     return list(map(_FINGERPRINT.pack, checksums, map(len, payloads)))
 
@@ -149,7 +162,7 @@ def _channel_checksum(kind: int, channel: str) -> int:
 
 
 def created_ms(session: bytes) -> int:
-    """When a session id was made, by the client's clock."""
+    """The creation time of a session ID, by the client's clock."""
     return int.from_bytes(session[:6], "big")
 
 
@@ -161,10 +174,11 @@ _RUN: tuple[Verdict, Answer | None, int] = (Verdict.RUN, None, 0)
 
 
 class SessionTable:
-    """The sessions of one document, in order of last use.
+    """The deduplication table of one document: its client sessions and their stored replies, in LRU order.
 
-    forgotten_keys: None until an idempotency key is dropped. now_ms: the time of the entry that is applied; 0 if its rules
-    (`SEMANTICS`) do not keep forgotten keys. answers, answers_bytes: how many are kept, and the bytes of their bodies.
+    forgotten_keys: the evicted idempotency keys, or None until the first is evicted.
+    now_ms: the time of the entry being applied, or 0 if the entry's `SEMANTICS` version does not retain evicted keys.
+    answers, answers_bytes: the number of stored replies, and the total size of their bodies.
     """
 
     __slots__ = (
@@ -187,15 +201,15 @@ class SessionTable:
         self.answers = 0
         self.answers_bytes = 0
         self._keys: dict[bytes, None] = {}
-        """Those of all sessions that are idempotency keys, oldest first. Each is used once."""
+        """The sessions that are idempotency keys, oldest first. Each is used only once."""
         self._rested: dict[bytes, bytes] = {}
-        """Those that have not written since the last record, encoded as there."""
+        """The sessions that have not written since the last checkpoint, in their checkpoint encoding."""
         self._sessions: dict[bytes, _Session] = {}
-        """The others. They were all used later."""
+        """The decoded sessions. All were used more recently than those in `_rested`."""
         self._newest: _Session | None = None
-        """The session that wrote last, which is the last of `_sessions`."""
+        """The session that wrote most recently, which is the last one in `_sessions`."""
         self._leaving: list[bytes] = NO_ITEMS
-        """The first of `_rested`, last one first. Some may have written since."""
+        """Eviction candidates: the oldest sessions of `_rested`, in reverse order. Some may have written since."""
         if stored:
             for entry in stored.sessions:
                 self._rested[entry.session] = _encode(entry)
@@ -215,14 +229,14 @@ class SessionTable:
         return sessions + ANSWER_BYTES * self.answers + self.answers_bytes + forgotten
 
     def judge(self, session: bytes, sequence: int, digest: bytes) -> tuple[Verdict, Answer | None, int]:
-        """Decide what to do with a command: the verdict, the stored reply of a repeated one, and the expected sequence number.
+        """Return the verdict on a command, the stored reply if it is a duplicate, and the expected sequence number.
 
-        Changes nothing. A command without a session always runs.
+        Does not modify the table. A command without a session always executes.
         """
         known = self._sessions.get(session)
         if known is None and (rested := self._rested.get(session)) is not None:
             known = _decoded(rested)
-        if known is not None and sequence == known.last + 1 > 1:  # first, because it is true for almost every command
+        if known is not None and sequence == known.last + 1 > 1:  # fast path for almost every command
             return _RUN
         if not session:
             return _RUN
@@ -251,11 +265,11 @@ class SessionTable:
         return (Verdict.UNKNOWN if sequence or known.last else Verdict.FORGOTTEN), None, expected
 
     def record(self, session: bytes, acked_through: int, answer: Answer, window: int, sessions_max: int, keys_max: int) -> None:
-        """Store the reply of a command that ran, and drop the replies that the client has acknowledged.
+        """Store the reply to an executed command, and drop the replies that the client has acknowledged.
 
-        window: how many replies of a session are kept; a repeat of an older one is OutcomeUnknown.
-        sessions_max, keys_max: how many sessions are kept, and how many idempotency keys among them; beyond that the least
-        recently used is dropped.
+        window: how many replies are kept per session. A retry of an older write gets OutcomeUnknown.
+        sessions_max, keys_max: how many sessions are kept, and how many of them may be idempotency keys. Above either limit,
+            the least recently used one is evicted.
         """
         if not session:
             return
@@ -277,10 +291,9 @@ class SessionTable:
                 self._drop(next(iter(self._keys)))
 
     def limit_answers(self, *, bodies_alone: bool = False) -> None:
-        """Drop replies if they have more than ANSWERS_BYTES_MAX, first those of the least recently used sessions. Numbers and
-        keys stay.
+        """Evict replies above ANSWERS_BYTES_MAX, from the least recently used sessions first. Sequence numbers and keys stay.
 
-        bodies_alone: the rule of versions 1 and 2 of the log's semantics.
+        bodies_alone: count only the reply bodies, as log semantics versions 1 and 2 do.
         """
         if bodies_alone:
             if self.answers_bytes > ANSWERS_BYTES_MAX:
@@ -289,11 +302,11 @@ class SessionTable:
             self._drop_answers(ANSWERS_BYTES_MAX - int(ANSWERS_BYTES_MAX * ANSWERS_FREED), ANSWER_BYTES)
 
     def forget_answers(self) -> None:
-        """Drop all replies. The numbers and keys that have run stay, so nothing runs again."""
+        """Drop all replies. Sequence numbers and keys stay, so no command executes twice."""
         self._drop_answers(-1, 0)
 
     def _drop_answers(self, bytes_max: int, each: int) -> None:
-        """Drop the oldest replies until the rest has no more than so many bytes. each: what one has beside its body."""
+        """Evict the oldest replies until the rest fit into `bytes_max`. `each` is the overhead per reply."""
         for session, rested in self._rested.items():
             known = _decoded(rested)
             if known.answers:
@@ -312,7 +325,7 @@ class SessionTable:
             self.answers_bytes -= len(known.answers.pop(0).body)
 
     def _use(self, session: bytes, sessions_max: int) -> _Session:
-        """Make a session the most recently used one, and drop others if there are too many."""
+        """Mark a session as the most recently used, and evict others if the table is full."""
         known = self._sessions.pop(session, None)
         if known is None:
             rested = self._rested.pop(session, None)
@@ -323,7 +336,7 @@ class SessionTable:
         return known
 
     def _drop_oldest(self) -> None:
-        """Drop the least recently used session."""
+        """Evict the least recently used session."""
         oldest = b""
         while oldest not in self._rested:
             if not self._leaving:
@@ -334,7 +347,7 @@ class SessionTable:
         self._drop(oldest)
 
     def _drop(self, session: bytes) -> None:
-        """Forget a session or key."""
+        """Evict a session or idempotency key."""
         rested = self._rested.pop(session, None)
         victim = self._sessions.pop(session) if rested is None else _decoded(rested)
         self.answers -= len(victim.answers)
@@ -349,7 +362,7 @@ class SessionTable:
             self.forgotten_keys.add(session, self.now_ms)
 
     def _rest(self) -> None:
-        """Encode the sessions that have written since this was last done."""
+        """Encode all decoded sessions and move them to `_rested`."""
         for session, known in self._sessions.items():
             self._rested[session] = known.encoded()
         self._sessions.clear()
@@ -357,13 +370,13 @@ class SessionTable:
         self._leaving = NO_ITEMS
 
     def stored(self) -> StoredTable:
-        """The table as it is stored in the record. Equal tables give equal values."""
+        """The table as stored in the checkpoint. The result is deterministic."""
         self._rest()
         keys = None if self.forgotten_keys is None else self.forgotten_keys.stored()
         return StoredTable(self.forgotten_before_ms, list(map(_decode, self._rested.values())), keys)
 
     def encodable(self) -> tuple[object, ...]:
-        """What an encoder turns into the bytes of `stored`. Without forgotten keys it is as releases before 0.2 write it."""
+        """A value that encodes to the same bytes as `stored()`. Without evicted keys, it has the format used before 0.2."""
         self._rest()
         table = (self.forgotten_before_ms, list(map(msgspec.Raw, self._rested.values())))
         return table if self.forgotten_keys is None else (*table, self.forgotten_keys.stored())

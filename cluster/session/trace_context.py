@@ -1,6 +1,6 @@
-"""By what a trace goes on from one process to the next: `traceparent` of the W3C Trace Context, in headers and messages.
+"""Trace propagation between processes, using `traceparent` from W3C Trace Context in headers and messages.
 
-A `Context` is the same in fewer bytes, as nodes send and log it. Only traces that are recorded have one.
+A `Context` is the compact binary form that nodes send and write to the log. Only sampled traces have one.
 """
 
 from __future__ import annotations
@@ -10,31 +10,34 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 Context = bytes
-"""The id of a trace (16 bytes), and that of the span which causes what follows (8)."""
+"""A trace ID (16 bytes), followed by the ID of the parent span (8 bytes)."""
 
 TRACE_BYTES: Final = 16
 CONTEXT_BYTES: Final = 24
 NO_SPAN: Final = bytes(CONTEXT_BYTES - TRACE_BYTES)
-"""In the place of a span's id, for the beginning of a trace."""
+"""The placeholder span ID at the root of a trace."""
 HEADER: Final = "traceparent"
 Fields = Iterable[tuple[str | bytes, str | bytes]]
-"""Of HTTP, or the metadata of gRPC."""
+"""HTTP headers or gRPC metadata."""
 _NAMES: Final = (HEADER, HEADER.encode())
 TEXT_MAX: Final = 128
-"""Later versions of the header may be longer than the 55 characters of this one."""
+"""Future versions of the header may be longer than the current 55 characters."""
 
 _FORM: Final = re.compile(r"(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})(-.*)?")
 
 
 class Parent(NamedTuple):
-    """What a caller says of its trace. sampled: whether it records it."""
+    """A caller's trace context, parsed from its `traceparent` header.
+
+    sampled: whether the caller records the trace.
+    """
 
     context: Context
     sampled: bool
 
 
 def parent_of(text: str) -> Parent | None:
-    """Read a `traceparent`. None if it is malformed: the standard has a new trace begin then."""
+    """Parse a `traceparent`. Returns None if it is malformed, in which case the standard requires a new trace."""
     found = _FORM.fullmatch(text) if len(text) <= TEXT_MAX else None
     if found is None or (found[1] == "00" and found[5]):
         return None
@@ -42,7 +45,7 @@ def parent_of(text: str) -> Parent | None:
 
 
 def traceparent_in(headers: Fields) -> str:
-    """The `traceparent` among them; empty if there is none."""
+    """Return the value of the `traceparent` header, or an empty string."""
     for name, value in headers:
         if name in _NAMES:
             return value.decode("latin-1") if isinstance(value, bytes) else value
@@ -50,10 +53,10 @@ def traceparent_in(headers: Fields) -> str:
 
 
 def trace_id(context: Context) -> str:
-    """What people look for; empty for no context."""
+    """The trace ID in hexadecimal, as used to search for a trace. Empty for an empty context."""
     return context[:TRACE_BYTES].hex()
 
 
 def text_of(context: Context) -> str:
-    """The `traceparent` of a trace that is recorded."""
+    """Format the `traceparent` of a sampled trace."""
     return f"00-{context[:TRACE_BYTES].hex()}-{context[TRACE_BYTES:].hex()}-01"
