@@ -1,31 +1,31 @@
-"""HTTP/2 for gRPC, server and client, made for one read of many calls and one write of many answers.
+"""An HTTP/2 server and client for gRPC, optimized for batching many calls into each socket read and write.
 
-`grpc.aio` passes each call through a thread and several turns of the event loop. Here everything that one read of a socket
-brings is handled at once, and everything that is answered in one turn of the loop leaves in one write.
+`grpc.aio` passes each call through a thread and several event-loop iterations. This package handles all frames from one socket
+read together, and sends all responses from one loop iteration in one write.
 
-    frames.py      the frames of RFC 9113, as bytes
-    limits.py      a named bound for everything that a peer can make the server hold or do
-    headers.py     header blocks: decoding, remembering repeated ones, checking them
-    endpoint.py    one end of a connection, pure: bytes and the time in, events and bytes out
-    connection.py  the server's end
-    client_connection.py  the client's end
-    messages.py    the gRPC wire protocol: messages with their prefix, headers, time-outs, trailers
-    status.py      status codes of gRPC
-    call.py        one gRPC call, as handlers see it, and the two kinds of methods
-    asgi.py        one plain HTTP request over HTTP/2, answered by a callback or by an ASGI application
-    link.py        carries a connection over a socket of asyncio
-    client.py      a channel: calls to a server
-    client_call.py  one gRPC call, as whoever makes it sees it
-    client_link.py  one connection of a client
-    dialling.py    opens their connections: several addresses of a name, proxies, TLS
-    protocol.py    connections of clients; HTTP/1.1 and plain HTTP/2 requests go to an ASGI server
-    tls.py         accepts connections on a port with TLS
-    listening.py   ends a listening socket without losing who was just accepted
-    unfinished.py  how much callers may leave unfinished, above all those without an account
-    untaken.py     how much these may leave unread
-    line.py        their requests are served few at a time
-    lined_call.py  and so are their calls
-    paced.py       their sockets are given little at a time
-    spare_files.py keeps some of the files that a process may open from connections
-    server.py      listens, and knows the methods by their paths
+    frames.py             the frame encoding of RFC 9113
+    limits.py             a named limit on each resource that a peer can consume
+    headers.py            decoding, caching and validation of header blocks
+    endpoint.py           the sans-I/O state machine that both ends of a connection share
+    connection.py         the server end of a connection
+    client_connection.py  the client end of a connection
+    messages.py           the gRPC wire protocol: length-prefixed messages, headers, timeouts, trailers
+    status.py             gRPC status codes
+    call.py               the server side of one gRPC call, and the two kinds of method
+    asgi.py               one non-gRPC request over HTTP/2, served by a callback or an ASGI application
+    link.py               the adapter between a connection and an asyncio transport
+    client.py             a gRPC channel to one server
+    client_call.py        the client side of one gRPC call
+    client_link.py        one client connection on asyncio
+    dialling.py           connection setup: multiple addresses, proxies, TLS
+    protocol.py           accepted connections; HTTP/1.1 and non-gRPC requests go to an ASGI server
+    tls.py                the listener for a TLS port
+    listening.py          closing a listener without leaking a connection that was just accepted
+    unfinished.py         limits on incomplete requests, especially from unauthenticated clients
+    untaken.py            limits on responses that unauthenticated clients have not read
+    line.py               the admission queue for requests from unauthenticated clients
+    lined_call.py         gRPC calls that wait in that queue
+    paced.py              a transport that writes to the sockets of such clients in small chunks
+    spare_files.py        a reserve of file descriptors that connections cannot use
+    server.py             the server: listeners, and routing of methods by path
 """

@@ -1,4 +1,4 @@
-"""Plain requests over HTTP/2. What HTTP/1.1 has too answers them: directly, or as an ASGI application."""
+"""Non-gRPC requests over HTTP/2. The same handlers serve them as for HTTP/1.1: a direct callback or an ASGI application."""
 
 from __future__ import annotations
 
@@ -28,50 +28,53 @@ App = Callable[[Any, Callable[[], Awaitable[Message]], Send], Awaitable[None]]
 
 
 class Exchange(Protocol):
-    """One request and its response, over HTTP/1.1 or HTTP/2."""
+    """The interface through which a handler responds to one request, over HTTP/1.1 or HTTP/2."""
 
     def answer(self, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes) -> None:
-        """Send the whole response, if the client is still there."""
+        """Send the complete response, unless the client has disconnected."""
         ...
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Do in a task what could not be finished at once."""
+        """Run the rest of the handler in a task."""
         ...
 
 
 DirectApp = Callable[[MutableMapping[str, Any], bytes, Exchange], bool]
-"""Takes the scope and the body of a request that has arrived whole, and answers it later with `Exchange.answer`. False: it did
-nothing, the application runs.
+"""A fast-path handler. It takes the scope and body of a complete request, and responds later through `Exchange.answer`. It
+returns False, without side effects, to pass the request to the ASGI application.
 """
 
 CONTINUE: Final = literal(b":status", b"100")
 LINES_KEPT_MAX: Final = 256
-"""How many headers of responses are remembered as they are sent: most are in every response."""
+"""The size of the cache of encoded response headers. Most headers recur in every response."""
 PLAIN: Final = "a plain HTTP request"
 PLAIN_OF_STRANGER: Final = "a plain HTTP request of a caller without an account"
-"""What the headers of a request that is no gRPC call mean."""
+"""The routing results for requests that are not gRPC calls."""
 REQUEST_BYTES: Final = 1024
-"""What a request takes beside its headers and its body."""
+"""The memory overhead of a request, excluding its headers and body."""
 
 
 async def send_whole(send: Send, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes = b"") -> None:
-    """Send a response of an application in one piece."""
+    """Send a complete ASGI response with a single body message."""
     await send({"type": "http.response.start", "status": status, "headers": headers})
     await send({"type": "http.response.body", "body": body})
 
 
 async def not_served(_scope: Any, _receive: Any, send: Send) -> None:
-    """The application of a server that has none."""
+    """The default ASGI application, which rejects every request."""
     await send_whole(send, 415, [(b"content-type", b"text/plain")], b"this port speaks gRPC\n")
 
 
 def never(_scope: Any, _body: bytes, _exchange: Exchange) -> bool:
-    """The `DirectApp` of a server that has none."""
+    """The default `DirectApp`, which declines every request."""
     return False
 
 
 class Request:
-    """One request and its response. line: in which it waits until it may begin, if its caller has no account."""
+    """One non-gRPC request on an HTTP/2 stream, adapted to ASGI.
+
+    line: the admission queue in which the request waits, if its client is unauthenticated.
+    """
 
     __slots__ = ("_arrived", "_awaits_consent", "_kept_bytes", "_line", "_parts", "_protocol", "_room", "_stream", "_task")
 
@@ -83,40 +86,40 @@ class Request:
         if ended:
             self._parts.append((b"", True))
         self._awaits_consent = (b"expect", b"100-continue") in stream.head.headers
-        """Whether the client sends no body before it is told that somebody wants it."""
+        """Whether the client waits for `100 Continue` before it sends the body."""
         self._arrived: asyncio.Event | None = None
         self._room: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
         self._kept_bytes = 0
-        """Of the answer, by the application."""
+        """The bytes of the response that the application still holds."""
         if line is None:
-            protocol.loop.call_soon(self.begin)  # the body may have come with the headers
+            protocol.loop.call_soon(self.begin)  # deferred, because the body may be in the same read
         else:
             line.join(self)
 
     @property
     def held_bytes(self) -> int:
-        """See `Waiting`."""
+        """The memory that the request occupies."""
         head = self._stream.head
         return REQUEST_BYTES + len(head.path) + sum([len(name + value) for name, value in head.headers]) + self._stream.unread
 
     @property
     def answer_bytes(self) -> int:
-        """See `Waiting`."""
+        """The size to reserve for the response until it is ready."""
         return READ_BYTES if self._stream.head.method in (b"GET", b"HEAD") else WRITE_BYTES
 
     @property
     def untaken_bytes(self) -> int:
-        """See `Waiting`."""
+        """The bytes of the response that the client has not read yet."""
         return max(self._kept_bytes, self._stream.unsent_bytes)
 
     def refuse(self) -> None:
-        """See `Waiting`."""
+        """Reject the request with REFUSED_STREAM, so that the client can retry it."""
         self._protocol.connection.reset(self._stream, ErrorCode.REFUSED_STREAM)
         self._protocol.wants_to_write()
 
     def take(self, data: bytes, ended: bool) -> None:
-        """A part of the body."""
+        """Receive a chunk of the request body."""
         self._parts.append((data, ended))
         if self._line is not None:
             self._line.weigh(self)
@@ -124,17 +127,17 @@ class Request:
             self._arrived.set()
 
     def drained(self) -> None:
-        """Everything that was sent has left."""
+        """Wake the application once the stream's send queue is empty."""
         if self._room is not None:
             self._room.set()
 
     def cancel(self) -> None:
-        """The stream is gone."""
+        """Cancel the handler because the stream has closed."""
         if self._task is not None:
             self._task.cancel()
 
     def answer(self, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes) -> None:
-        """See `Exchange`."""
+        """Send the complete response."""
         connection, stream = self._protocol.connection, self._stream
         connection.send_headers(stream, _header_block(status, headers))
         connection.send_data(stream, body)
@@ -142,7 +145,7 @@ class Request:
         self._made()
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """See `Exchange`."""
+        """Run the rest of the handler in a task that is cancelled with the stream."""
         self._task = self._protocol.loop.create_task(rest)
         if self._line is not None:
             self._task.add_done_callback(lambda _: self._made())
@@ -151,10 +154,10 @@ class Request:
         return self._task
 
     def begin(self) -> None:
-        """See `Waiting`."""
+        """Start the handler, or resume it after the request has been readmitted."""
         if self._stream.closed:
             return
-        if self._arrived is not None:  # it is back with its body
+        if self._arrived is not None:  # readmitted after its body arrived
             self._arrived.set()
             return
         if self._parts and self._parts[-1][1]:
@@ -168,12 +171,12 @@ class Request:
         try:
             await self._protocol.server.app(self._scope(), self._receive, self._send)
         except asyncio.CancelledError:
-            # The stream is gone, and nobody waits for this task. If it kept the error, that would keep the body until the next
+            # The stream has closed and nothing awaits this task. A stored exception would keep the body alive until the next
             # garbage collection.
             return
         except Exception:
             logger.exception("an HTTP request failed", log_event("http_request_failed"))
-        if self._stream.last is None:  # it was not answered; the end of an answer may still wait for the client to read
+        if self._stream.last is None:  # no complete response, not even one that is blocked by flow control
             self._protocol.connection.reset(self._stream, ErrorCode.INTERNAL_ERROR)
             self._protocol.wants_to_write()
 
@@ -210,8 +213,8 @@ class Request:
         self._protocol.connection.consumed(self._stream, len(data))
         self._protocol.wants_to_write()
         if ended:
-            self._parts.append((b"", True))  # asked again, the answer is the same
-            if self._line is not None and self._arrived is not None:  # it has stepped aside, and waits for its turn again
+            self._parts.append((b"", True))  # later calls return the same end marker
+            if self._line is not None and self._arrived is not None:  # it gave up its slot and must be readmitted
                 self._arrived.clear()
                 self._line.come_back(self)
                 await self._arrived.wait()
@@ -230,7 +233,7 @@ class Request:
             else:
                 connection.finish(stream, None)
             self._made()
-        if stream.unsent_bytes and stream.last is None:  # nobody is told when the last part has left
+        if stream.unsent_bytes and stream.last is None:  # no `StreamDrained` event follows the last chunk
             self._room = self._room or asyncio.Event()
             self._room.clear()
             self._kept_bytes = message.get(HELD, 0)
@@ -244,7 +247,7 @@ class Request:
         self._protocol.wants_to_write()
 
     def _step_aside(self) -> None:
-        """This may take for ever, and others need not wait for it."""
+        """Give up the slot in the admission queue, because this request may block indefinitely."""
         if self._line is not None:
             self._line.step_aside(self)
             self._protocol.wants_to_write()

@@ -1,7 +1,7 @@
-"""One gRPC call, as its handler sees it, and the two kinds of methods that a server has.
+"""The server side of one gRPC call, and the two kinds of method that a server offers.
 
-A usual unary call needs no task: its method may have a direct handler, which answers by a callback. Everything else runs in a
-task of its own, which ends with its stream.
+A typical unary call needs no task: its method can have a direct handler, which responds through a callback. Every other call
+runs in its own task, which ends with its stream.
 """
 
 from __future__ import annotations
@@ -35,19 +35,21 @@ logger = logging.getLogger(__name__)
 
 REST_S: Final = 30.0
 REST_BYTES_PER_S: Final = 4096
-"""A message that has begun may take so long, and a second more for each so many bytes that have come."""
+"""A partly received message must be complete within REST_S, plus one second for every REST_BYTES_PER_S bytes received."""
 STRANGERS_BYTES_MAX: Final = 16 * 1024
-"""Of the message of a caller without an account: health checks and questions about the protocol are short."""
+"""The message size limit for unauthenticated clients. Health checks and reflection requests are small."""
 INTRODUCTION_BYTES_MAX: Final = 2 * 1024 * 1024
-"""Of all that a connection holds until a message has shown that its caller has an account."""
+"""How much input a connection may buffer until one of its messages has authenticated the client."""
 
 Direct = Callable[[bytes, "Call"], bool]
-"""Takes the request of a unary call and answers it later with `Call.answer`. False: it did nothing, the usual handler runs."""
+"""A fast-path unary handler, which responds later through `Call.answer`. It returns False to defer to the regular handler."""
 
 
 class Single(NamedTuple):
-    """A method whose caller sends one message. respond: gets that, and calls `Call.answer`, or `Call.write` for each of many
-    answers. encode: makes bytes of what is written.
+    """A unary or server-streaming gRPC method, for which the client sends exactly one message.
+
+    respond: the handler. It receives the message and calls `Call.answer` once, or `Call.write` for each streamed response.
+    encode: serializes the messages passed to `Call.write`.
     """
 
     respond: Callable[[bytes, Call], Coroutine[Any, Any, None]]
@@ -56,7 +58,10 @@ class Single(NamedTuple):
 
 
 class Conversation(NamedTuple):
-    """A method with messages in both directions. converse: calls `Call.read` and `Call.write`."""
+    """A bidirectional streaming gRPC method.
+
+    converse: the handler, which uses `Call.read` and `Call.write`.
+    """
 
     converse: Callable[[Call], Coroutine[Any, Any, None]]
     encode: Callable[[Any], bytes] = bytes
@@ -64,12 +69,15 @@ class Conversation(NamedTuple):
 
 
 Method = Single | Conversation
-"""Where calls of one path go. When the handler returns, a call that it has not ended ends with OK."""
+"""The handler for one path. If it returns without finishing the call, the call ends with OK."""
 
 
 class Route:
-    """What the headers of a call mean. Calls with the same headers share it. has_account: whether the caller has. is_lined:
-    whether it has none, and shows a token. Without any, the answers are short.
+    """The parsed headers of a gRPC call: its method, metadata and options. Calls with identical headers share one instance.
+
+    has_account: whether the headers authenticate the caller.
+    is_lined: whether the call must wait in the admission queue, because it has a token but no account. Calls without any token
+        are exempt, because their responses are small.
     """
 
     __slots__ = ("has_account", "is_lined", "metadata", "method", "timeout_s", "window_bits")
@@ -93,7 +101,7 @@ class Route:
 
 
 class Call:
-    """One call under way."""
+    """The server side of one gRPC call in progress."""
 
     __slots__ = (
         "_began",
@@ -127,21 +135,24 @@ class Call:
     # -- for handlers ------------------------------------------------------------------------------------------------
 
     def peer(self) -> str:
-        """Who calls, as gRPC spells it."""
+        """The caller's address, in gRPC's peer format."""
         return self._protocol.peer
 
     @property
     def metadata(self) -> Metadata:
-        """The headers of the call."""
+        """The call's request metadata."""
         return self._route.metadata
 
     @property
     def remaining_ms(self) -> float | None:
-        """Until the caller's deadline, None when it set none."""
+        """The time until the caller's deadline, or None if it set no deadline."""
         return None if self._deadline is None else max(0.0, self._deadline - self._protocol.loop.time()) * 1000
 
     async def read(self) -> Any:
-        """The next message of a conversation, or None when the caller sends no more. Raises what `decode` raises."""
+        """Return the next message of a streaming call, or None after the client half-closes.
+
+        Propagates errors from `decode`.
+        """
         method = self._route.method
         assert isinstance(method, Conversation)
         while not self._messages:
@@ -151,13 +162,13 @@ class Call:
             await self._waiter
         message = self._next()
         if message is None:
-            raise asyncio.CancelledError  # as for every handler whose call has failed
+            raise asyncio.CancelledError  # the handler of a failed call is always cancelled
         if not self._messages:
             self._protocol.let_come(self._stream, self._reader)
         return method.decode(message)
 
     async def write(self, message: Any) -> None:
-        """Send a message. Returns when the peer's windows and the socket have taken it."""
+        """Send a message, and wait until flow control and the socket have accepted it."""
         self._send(self._route.method.encode(message))
         if self._stream.unsent_bytes:
             self._room = self._protocol.loop.create_future()
@@ -165,11 +176,11 @@ class Call:
 
     @property
     def unsent_bytes(self) -> int:
-        """How much of what was written the peer's windows and the socket have not taken yet."""
+        """The written bytes that flow control or the socket have not accepted yet."""
         return self._stream.unsent_bytes
 
     def prove(self) -> None:
-        """A message has shown that the caller has an account."""
+        """Mark the caller as authenticated by credentials in one of its messages."""
         self._is_stranger = False
         self._protocol.has_account = True
         if self._stream.at_end is not None:
@@ -177,12 +188,12 @@ class Call:
             self._stream.at_end = None
 
     def answer(self, message: bytes) -> None:
-        """The one message of a unary call, and its end."""
+        """Send the response of a unary call and finish the call with OK."""
         self._protocol.connection.answer(self._stream, RESPONSE_HEAD, framed(message), TRAILERS_OK)
         self._protocol.wants_to_write()
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> None:
-        """Run a handler in a task, or what a direct handler could not finish at once."""
+        """Run a handler, or the rest of a direct handler, in a task."""
         if self._stream.closed:
             rest.close()
             return
@@ -192,7 +203,7 @@ class Call:
             self._timer = loop.call_at(self._deadline, self._out_of_time)
 
     def finish(self, code: StatusCode, details: str = "", metadata: Metadata = ()) -> None:
-        """End the call. Does nothing if it has ended."""
+        """Finish the call with a status. Does nothing if the call has already ended."""
         connection = self._protocol.connection
         end = trailers(code, details, metadata) if code or metadata else TRAILERS_OK
         connection.finish(self._stream, end if self._began else RESPONSE_HEAD + end)
@@ -201,14 +212,14 @@ class Call:
     # -- for the connection ------------------------------------------------------------------------------------------
 
     def begin(self, ended: bool) -> None:
-        """The headers are here."""
+        """Start the call after its headers have arrived."""
         if isinstance(self._route.method, Conversation):
             self.go_on(self._route.method.converse(self))
         elif ended:
-            self.finish(StatusCode.INTERNAL, "the call has no message")
+            self.finish(StatusCode.INTERNAL, "the request message is missing")
 
     def take(self, data: bytes, ended: bool) -> None:
-        """A part of the body. The usual case is one whole message."""
+        """Receive a chunk of the request body. The fast path handles exactly one complete message."""
         if ended and self._reader is None and self._messages is None and self._task is None:
             size = len(data) - PREFIX_BYTES
             if 0 <= size <= self._protocol.server.message_bytes_max and PREFIX.unpack_from(data) == (0, size):
@@ -219,7 +230,7 @@ class Call:
                 self._reader = MessageReader(self._protocol.server.message_bytes_max, self._route.window_bits)
             messages = self._reader.feed(data) if data else []
             if ended and self._reader.size:
-                raise CallFailed(StatusCode.INTERNAL, "the last message is cut off")
+                raise CallFailed(StatusCode.INTERNAL, "the last message is truncated")
             self._await_rest(self._reader, begins=bool(messages))
         except CallFailed as failed:
             self._fail(failed)
@@ -234,35 +245,36 @@ class Call:
                 if (only := self._next()) is not None:
                     self._take_only(only)
             elif ended or len(self._messages) > 1:
-                self.finish(StatusCode.INTERNAL, "the call must have one message")
+                self.finish(StatusCode.INTERNAL, "the call must have exactly one request message")
         elif self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     def drained(self) -> None:
-        """Everything that was written has left."""
+        """Wake the writer once the stream's send queue is empty."""
         if self._room is not None and not self._room.done():
             self._room.set_result(None)
 
     def cancel(self) -> None:
-        """The stream is gone."""
+        """Cancel the handler because the stream has closed."""
         self._protocol.incomplete.pop(self, None)
         if self._task is not None:
             self._task.cancel()
 
     def look(self, waited_s: float) -> None:
-        """End the call if a message has been missing its rest for too long. A slow client has more time for what is large."""
+        """Fail the call if a message has been incomplete for too long. Larger messages get more time."""
         if self._stream.closed:
             self._protocol.incomplete.pop(self, None)
-        elif self._messages:  # it waits for the handler, and not for the caller
+        elif self._messages:  # the delay is the handler's, not the client's
             self._protocol.incomplete[self] = self._protocol.loop.time()
         elif waited_s > REST_S + (self._reader.size / REST_BYTES_PER_S if self._reader is not None else 0):
-            self._fail(CallFailed(StatusCode.INVALID_ARGUMENT, "the rest of a message did not come in time", "message_time"))
+            self._fail(CallFailed(StatusCode.INVALID_ARGUMENT, "timed out waiting for the rest of a message", "message_time"))
 
-    # -- inside ------------------------------------------------------------------------------------------------------
+    # -- internal ----------------------------------------------------------------------------------------------------
 
     def _await_rest(self, reader: MessageReader, *, begins: bool) -> None:
-        """Note whether a message is not whole. begins: whether it is another one than before. Raises CallFailed if there is no
-        room for it.
+        """Track an incomplete message. Raises CallFailed if buffering it would exceed a limit.
+
+        begins: whether a new message has started, which restarts the timeout.
         """
         protocol = self._protocol
         incomplete, server = protocol.incomplete, protocol.server
@@ -271,10 +283,13 @@ class Call:
             if self._stream.head.path == server.introducing:
                 is_full |= not protocol.has_account and protocol.connection.unread_bytes > INTRODUCTION_BYTES_MAX
             elif max(self._stream.unread, reader.size + reader.lacks) > STRANGERS_BYTES_MAX:
-                # Not in a variable: with its traceback it would keep the message until the next garbage collection.
+                # Not stored in a variable: the cycle through its traceback would keep the message alive until the next garbage
+                # collection.
                 raise server.doubt(protocol.peer, self._route.metadata) or CallFailed(StatusCode.UNAVAILABLE, "try again")
         if is_full:
-            raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many messages are unfinished here", "unfinished_bytes")
+            raise CallFailed(
+                StatusCode.RESOURCE_EXHAUSTED, "the server is buffering too many incomplete messages", "unfinished_bytes"
+            )
         if not reader.size:
             incomplete.pop(self, None)
             return
@@ -282,12 +297,12 @@ class Call:
             incomplete[self] = protocol.loop.time()
 
     def _next(self) -> bytes | None:
-        """Take the next message. None if it cannot be unpacked: then the call has failed."""
-        assert self._messages, "one has come"
+        """Pop and decompress the next message. If decompression fails, fail the call and return None."""
+        assert self._messages, "a message is queued"
         message = self._messages.popleft()
         if type(message) is not Packed:
             return message
-        assert self._reader is not None, "it has made the message"
+        assert self._reader is not None, "the reader produced the message"
         try:
             return self._reader.plain(message)
         except CallFailed as failed:
@@ -295,7 +310,7 @@ class Call:
             return None
 
     def _take_only(self, message: bytes) -> None:
-        """The request of a call that has one."""
+        """Dispatch the request of a call that has exactly one message."""
         if self._is_stranger:
             self._protocol.incomplete.pop(self, None)
         method = self._route.method
@@ -305,17 +320,16 @@ class Call:
             self.go_on(method.respond(message, self))
 
     async def _run(self, rest: Coroutine[Any, Any, None]) -> None:
-        """Nothing that a handler raises reaches the caller but its class: handlers answer for their errors themselves."""
+        """Run a handler. Handlers report their own errors; of an uncaught exception, the client learns only the class name."""
         try:
             await rest
             self.finish(StatusCode.OK)
-        except asyncio.CancelledError:  # by `cancel`, or because what the handler waited for was given up
-            # Nobody waits for this task. If it kept the error, that would keep everything here until the next garbage
-            # collection.
-            self.finish(StatusCode.CANCELLED, "the call was given up")
+        except asyncio.CancelledError:  # by `cancel`, or because an awaited future was cancelled
+            # Nothing awaits this task. A stored exception would keep the call alive until the next garbage collection.
+            self.finish(StatusCode.CANCELLED, "the call was cancelled")
         except Exception as error:
             logger.exception(
-                "a handler of %(method)s failed", log_event("call_failed", method=self._stream.head.path.decode("latin-1"))
+                "the handler for %(method)s failed", log_event("call_failed", method=self._stream.head.path.decode("latin-1"))
             )
             self.finish(StatusCode.UNKNOWN, f"unexpected {type(error).__name__}")
         finally:
@@ -335,9 +349,9 @@ class Call:
         self.cancel()
 
     def _out_of_time(self) -> None:
-        self._fail(CallFailed(StatusCode.DEADLINE_EXCEEDED, "the deadline is over"))
+        self._fail(CallFailed(StatusCode.DEADLINE_EXCEEDED, "deadline exceeded"))
 
 
 def refuse(protocol: Http2Protocol, stream: Stream[RequestHead], failed: CallFailed) -> None:
-    """Answer a request that does not become a call."""
+    """Reject a request with a trailers-only response, without creating a call."""
     protocol.connection.finish(stream, RESPONSE_HEAD + trailers(failed.code, failed.details, protocol.server.explain(failed)))

@@ -1,7 +1,7 @@
-"""Makes gRPC calls on asyncio: the client's side of `server.py`.
+"""A gRPC client for asyncio, the counterpart of `server.py`.
 
-Everything that is called in one turn of the loop leaves in one write, and all answers of one read are handed out at once. A
-call needs neither a thread nor a task.
+All calls from one event-loop iteration are sent in one write, and all responses from one read are dispatched together. A call
+needs neither a thread nor a task.
 """
 
 from __future__ import annotations
@@ -20,17 +20,20 @@ from cluster.http2.messages import framed, request_headers, timeout_header
 from cluster.http2.status import Metadata, RpcError, StatusCode
 
 CONNECT_S: Final = 20.0
-"""How long a connection may take to open. Calls have time limits of their own."""
+"""The connect timeout. Calls have their own deadlines."""
 HEADS_REMEMBERED_MAX: Final = 1024
 
 Dial = Callable[[Callable[[], asyncio.Protocol]], Awaitable[None]]
-"""Opens a connection for the protocol that it is given. Raises OSError."""
+"""Opens a connection, given a protocol factory. Raises OSError."""
 
 
 class Http2Channel:
-    """Calls to one server, over one connection. It opens at the first call, and again after it has ended.
+    """A gRPC channel to one server over a single connection, which opens on the first call and reopens on demand.
 
-    address: as errors show it. dial: see `Dial`. scheme, authority: of the requests. message_bytes_max: one answer.
+    address: the server's address, for error messages.
+    dial: opens the connection.
+    scheme, authority: the pseudo-headers of each request.
+    message_bytes_max: the size limit of one response message.
     """
 
     def __init__(
@@ -44,20 +47,20 @@ class Http2Channel:
         self._message_bytes_max = message_bytes_max
         self._link: ClientLink | None = None
         self._links: set[ClientLink] = set()
-        """With those that take no new calls, and serve the ones under way."""
+        """All open connections, including those that are draining."""
         self._opening: asyncio.Task[ClientLink | OSError] | None = None
         self._closed = False
         self._heads: dict[tuple[str, Metadata], bytes] = {}
 
     @property
     def heard_s(self) -> float:
-        """When the server last sent anything, by the clock of the event loop. Below 0 if there is no connection."""
+        """When the server last sent data, by the event loop's clock. Negative if there is no connection."""
         return -1.0 if self._link is None else self._link.connection.heard_ms / 1000
 
     def stream(
         self, method: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], metadata: Metadata = ()
     ) -> StreamCall:
-        """A call with messages in both directions. method: its path."""
+        """Create a bidirectional streaming call. `method` is the request path."""
         return StreamCall(self, lambda: self._head(method, metadata), encode, decode)
 
     async def call(
@@ -68,12 +71,12 @@ class Http2Channel:
         metadata: Metadata = (),
         timeout_s: float | None = None,
     ) -> Any:
-        """A call with one message in each direction. If the server has not looked at it, it is made once more.
+        """Make a unary call, and retry it once if the server refused the stream without processing it.
 
         Raises RpcError.
         """
         data = framed(request)
-        del request  # or a large one would be here twice
+        del request  # avoid holding two copies of a large request
         head = self._head(method, metadata)
         deadline_s = math.inf
         if timeout_s is not None:
@@ -96,11 +99,11 @@ class Http2Channel:
                     raise
                 again = True
             finally:
-                call.cancel()  # if whoever waits was cancelled
+                call.cancel()  # in case the awaiting task was cancelled
                 link.unlimit(call)
 
     async def close(self) -> None:
-        """End the connection, and the calls under way."""
+        """Close all connections and cancel the calls in progress."""
         self._closed = True
         if self._opening is not None:
             self._opening.cancel()
@@ -108,7 +111,7 @@ class Http2Channel:
         links = list(self._links)
         for link in links:
             link.close()
-        await asyncio.gather(*(link.gone for link in links))  # the event loop may end next
+        await asyncio.gather(*(link.gone for link in links))  # the event loop may stop right after this
 
     async def __aenter__(self) -> Http2Channel:
         return self
@@ -117,7 +120,7 @@ class Http2Channel:
         await self.close()
 
     async def connected(self, deadline_s: float = math.inf) -> ClientLink:
-        """The connection for the next call. Raises RpcError."""
+        """Return the connection for the next call, and open one if necessary. Raises RpcError."""
         if self._closed:
             raise RpcError(*CLOSED)
         if self._link is not None and not self._link.connection.leaving:
@@ -129,18 +132,18 @@ class Http2Channel:
             async with asyncio.timeout_at(None if deadline_s == math.inf else deadline_s):
                 await asyncio.wait([opening])
         except TimeoutError:
-            raise RpcError(StatusCode.DEADLINE_EXCEEDED, f"{self._address} took no connection in time") from None
-        if opening.cancelled():  # by `close`, before it began
+            raise RpcError(StatusCode.DEADLINE_EXCEEDED, f"timed out connecting to {self._address}") from None
+        if opening.cancelled():  # by `close`, before the task started
             raise RpcError(*CLOSED)
         opened = opening.result()
         if isinstance(opened, OSError):
             raise RpcError(StatusCode.UNAVAILABLE, f"cannot connect to {self._address}: {reason_of(opened)}") from opened
         if not opened.connection.takes_requests:
-            raise RpcError(StatusCode.UNAVAILABLE, f"{self._address} has ended the connection at once: {opened.why}")
+            raise RpcError(StatusCode.UNAVAILABLE, f"{self._address} closed the connection immediately: {opened.why}")
         return opened
 
     async def _open(self) -> ClientLink | OSError:
-        """Open a connection, or say why there is none."""
+        """Open a connection, and return it or the error."""
         loop = asyncio.get_running_loop()
         link = ClientLink(self._address, self._limits, self._message_bytes_max, loop, self._forget)
         try:
@@ -150,7 +153,7 @@ class Http2Channel:
             return error
         except asyncio.CancelledError:  # by `close`
             link.given_up()
-            return OSError("it was given up")
+            return OSError("the connection attempt was cancelled")
         finally:
             self._opening = None
         if link.connection.takes_requests:
@@ -165,7 +168,7 @@ class Http2Channel:
             self._links.discard(link)
 
     def _head(self, method: str, metadata: Metadata) -> bytes:
-        """The headers of a call, which are the same for most."""
+        """Return the request's header block. It is cached, because most calls have the same headers."""
         metadata = tuple(metadata)
         head = self._heads.get((method, metadata))
         if head is None:

@@ -1,7 +1,7 @@
-"""One gRPC call, as whoever makes it sees it.
+"""The client side of one gRPC call.
 
-Invariant: an error is made anew for whoever is told. One that was kept would refer to the frames that it passed, and so to the
-call, and both would stay until the next garbage collection.
+Invariant: a new exception is created for every raise. A stored one would refer to the call through its traceback, and the cycle
+would keep both alive until the next garbage collection.
 """
 
 from __future__ import annotations
@@ -21,21 +21,22 @@ if TYPE_CHECKING:
     from cluster.http2.client import Http2Channel
     from cluster.http2.client_link import ClientLink
 
-CANCELLED: Final = Outcome(StatusCode.CANCELLED, "the call was given up")
-CLOSED: Final = Outcome(StatusCode.CANCELLED, "the connection was given up before the answer came")
-OUT_OF_TIME: Final = Outcome(StatusCode.DEADLINE_EXCEEDED, "no answer came in time")
+CANCELLED: Final = Outcome(StatusCode.CANCELLED, "the call was cancelled")
+CLOSED: Final = Outcome(StatusCode.CANCELLED, "the connection was closed before the response arrived")
+OUT_OF_TIME: Final = Outcome(StatusCode.DEADLINE_EXCEEDED, "timed out waiting for the response")
 
 
 class NotTaken(Outcome):
-    """The server has not looked at the call, so it may be made again."""
+    """The outcome of a call that the server refused without processing it, so that a retry is safe."""
 
     __slots__ = ()
 
 
 class Call:
-    """One call under way. It keeps the messages that have come until somebody takes them.
+    """The client side of one gRPC call in progress. It buffers received messages until the application reads them.
 
-    outcome: how it has ended. deadline_s: by the loop's clock.
+    outcome: the final status, or None while the call is in progress.
+    deadline_s: the deadline, by the event loop's clock.
     """
 
     __slots__ = ("_link", "_messages", "_reader", "_room", "_stream", "_waiter", "deadline_s", "outcome")
@@ -51,31 +52,31 @@ class Call:
         self._room: asyncio.Event | None = None
 
     def begin(self, link: ClientLink, head: bytes, data: bytes | None = None) -> None:
-        """Send the headers. data: the whole body; None leaves it open."""
+        """Send the headers. `data` is the complete request body, or None to leave the stream open."""
         self._link = link
         self._stream = link.connection.request(head, data)
         self._stream.owner = self
         link.wants_to_write()
 
     async def answer(self) -> bytes:
-        """The only message of the server. Raises RpcError."""
+        """Wait for the single response of a unary call. Raises RpcError."""
         while self.outcome is None:
             await self._news()
         if self.outcome.code is not StatusCode.OK:
             raise RpcError(*self.outcome)
         if len(self._messages) != 1:
-            raise RpcError(StatusCode.INTERNAL, f"the call has one answer, and {len(self._messages)} came")
+            raise RpcError(StatusCode.INTERNAL, f"expected one response message, got {len(self._messages)}")
         return self._messages[0]
 
     def cancel(self, outcome: Outcome = CANCELLED) -> None:
-        """Give the call up."""
+        """Cancel the call."""
         if self.outcome is None:
             if self._stream is not None:
                 self._link.reset(self._stream)
             self.end(outcome)
 
     async def _news(self) -> None:
-        """Wait for a message, or the end."""
+        """Wait for a message or the end of the call."""
         self._waiter = asyncio.get_running_loop().create_future()
         await self._waiter
 
@@ -86,7 +87,7 @@ class Call:
     # -- for the connection ------------------------------------------------------------------------------------------
 
     def take(self, data: bytes) -> None:
-        """A part of the body. The usual case is one whole message."""
+        """Receive a chunk of the response body. The fast path handles exactly one complete message."""
         size = len(data) - PREFIX_BYTES
         if self._reader is None and 0 <= size <= self._link.message_bytes_max and PREFIX.unpack_from(data) == (0, size):
             self._messages.append(data[PREFIX_BYTES:])
@@ -105,19 +106,19 @@ class Call:
         self._wake()
 
     def drained(self) -> None:
-        """Everything that was written has left."""
+        """Wake the writer once the stream's send queue is empty."""
         if self._room is not None:
             self._room.set()
 
     def end(self, outcome: Outcome) -> None:
-        """The call has ended. What has come before can still be read."""
+        """Record the call's final status. Messages that were already received can still be read."""
         self.outcome = outcome
         self._wake()
         self.drained()
 
 
 class StreamCall(Call):
-    """A call with messages in both directions, which begins with the first `write` or `read`.
+    """The client side of a bidirectional streaming call, which starts on the first `write` or `read`.
 
     Invariant: at most one task reads.
     """
@@ -134,7 +135,7 @@ class StreamCall(Call):
         self._decode = decode
 
     async def write(self, message: Any) -> None:
-        """Send a message. Returns when the server's windows and the socket have taken it. Raises RpcError."""
+        """Send a message, and wait until flow control and the socket have accepted it. Raises RpcError."""
         stream = self._stream or await self._begun()
         if self.outcome is not None:
             raise self._error()
@@ -149,7 +150,7 @@ class StreamCall(Call):
                 raise self._error()
 
     async def read(self) -> Any:
-        """The next message, or None when the server has ended the call with OK. Raises RpcError."""
+        """The next message, or None when the server ended the call with OK. Raises RpcError."""
         stream = self._stream or await self._begun()
         while not self._messages:
             if self.outcome is not None:
@@ -165,7 +166,7 @@ class StreamCall(Call):
     async def _begun(self) -> Stream[ResponseHead]:
         if self.outcome is None:
             link = await self._channel.connected()
-            if self.outcome is None and self._stream is None:  # a reader and a writer may both begin
+            if self.outcome is None and self._stream is None:  # a reader and a writer may race to start the call
                 self.begin(link, self._head())
         if self._stream is None:
             raise self._error()
@@ -174,12 +175,12 @@ class StreamCall(Call):
     def _error(self) -> RpcError:
         assert self.outcome is not None
         if self.outcome.code is StatusCode.OK:
-            return RpcError(StatusCode.UNAVAILABLE, "the server has ended the call")
+            return RpcError(StatusCode.UNAVAILABLE, "the server ended the call")
         return RpcError(*self.outcome)
 
 
 def end_call(stream: Stream[ResponseHead], outcome: Outcome) -> None:
-    """A stream has ended: let go of its call, so that both are freed at once."""
+    """End the call of a closed stream, and break the reference cycle between the two so that both are freed immediately."""
     call: Call | None = stream.owner
     if call is not None:
         stream.owner = None
@@ -189,5 +190,5 @@ def end_call(stream: Stream[ResponseHead], outcome: Outcome) -> None:
 def decoded(message: bytes, decode: Callable[[bytes], Any]) -> Any:
     try:
         return decode(message)
-    except Exception as error:  # each library for messages has its own
-        raise RpcError(StatusCode.INTERNAL, f"a message of the server cannot be read: {type(error).__name__}") from None
+    except Exception as error:  # each serialization library raises its own exception types
+        raise RpcError(StatusCode.INTERNAL, f"cannot decode a message from the server: {type(error).__name__}") from None

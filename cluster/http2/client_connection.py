@@ -1,8 +1,8 @@
-"""The client's side of an HTTP/2 connection: requests go out, and responses come in. Pure, see `endpoint.py`.
+"""The client end of an HTTP/2 connection, which sends requests and receives responses. It is sans-I/O; see `endpoint.py`.
 
 Invariants
-- No more streams are open than the server takes. Others wait for their turn, in their order.
-- A `StreamReset` with REFUSED_STREAM is told only of a request that the server has not looked at: it may be sent again.
+- The number of open streams never exceeds the server's limit. Further requests wait in FIFO order.
+- `StreamReset` with REFUSED_STREAM is reported only for requests that the server has not processed, so they are safe to retry.
 """
 
 from __future__ import annotations
@@ -17,21 +17,22 @@ from cluster.http2.headers import HeaderDecoder, Malformed, ResponseHead, respon
 from cluster.http2.limits import Http2Limits
 
 STREAMS_AT_FIRST: Final = 100
-"""So many requests leave before the server has said how many it takes (section 6.5.2 recommends it to take as many)."""
+"""The stream limit assumed until the server's SETTINGS arrive. RFC 9113 section 6.5.2 recommends at least this value."""
 LOOKS: Final = 5
-"""How often to look for the answer to a ping before its time is up."""
+"""How many times to check for a PING acknowledgement within the keepalive timeout."""
 FAREWELL_BYTES_MAX: Final = 200
 
 _AWAITED: Final = ResponseHead(0, ())
-"""Stands for the headers that have not come yet."""
+"""A placeholder for response headers that have not arrived yet."""
 _HEAD = frames.HEAD
 _HTTP1: Final = b"HTTP/"
 
 
 class ClientConnection(Endpoint[ResponseHead]):
-    """The client's side of one connection.
+    """The sans-I/O state machine for the client end of one HTTP/2 connection.
 
-    leaving: whether the server takes no new requests; `farewell` has what it said then.
+    leaving: whether the connection accepts no new requests, after a GOAWAY or because the stream IDs are exhausted.
+    farewell: the debug data of a GOAWAY that reported an error.
     """
 
     def __init__(self, limits: Http2Limits, now_ms: float) -> None:
@@ -43,7 +44,7 @@ class ClientConnection(Endpoint[ResponseHead]):
         self._next_id = 1
         self._streams_max = STREAMS_AT_FIRST
         self._waiting: OrderedDict[Stream[ResponseHead], bytes] = OrderedDict()
-        """Requests that are not sent yet, and their headers. Such a stream has no number, and a window of nothing."""
+        """Queued requests and their header blocks. A queued stream has no ID and a send window of zero."""
 
     @property
     def takes_requests(self) -> bool:
@@ -53,7 +54,7 @@ class ClientConnection(Endpoint[ResponseHead]):
     # -- output ------------------------------------------------------------------------------------------------------
 
     def request(self, block: bytes, data: bytes | None = None) -> Stream[ResponseHead]:
-        """Send a request with these headers. data: all of its body; None leaves it open for `send_data` and `finish`."""
+        """Send a request. `data` is the complete body, or None to leave the stream open for `send_data` and `finish`."""
         if self._waiting or len(self.streams) >= self._streams_max:
             stream = Stream(0, _AWAITED, self._limits.stream_window_bytes, 0)
             self._waiting[stream] = block
@@ -88,14 +89,14 @@ class ClientConnection(Endpoint[ResponseHead]):
         return stream
 
     def finish(self, stream: Stream[ResponseHead]) -> None:
-        """End the body behind what was sent. The response may still go on."""
+        """Half-close the stream after its queued data. The response may continue."""
         if not stream.closed and stream.last is None:
             stream.last = b""
             if stream.id and not stream.unsent:
                 self._send_last(stream)
 
     def lost(self) -> list[Stream[ResponseHead]]:
-        """See Endpoint. Requests that were not sent count as well."""
+        """Handle the loss of the socket, and return the open streams and the queued requests."""
         waiting = list(self._waiting)
         self._waiting.clear()
         for stream in waiting:
@@ -106,7 +107,7 @@ class ClientConnection(Endpoint[ResponseHead]):
         number = stream.id = self._last_id = self._next_id
         self._next_id = number + 2
         if number > frames.STREAM_ID_MAX - 2:
-            self.leaving = self._ending = True  # the numbers are used up (section 5.1.1)
+            self.leaving = self._ending = True  # the stream IDs are exhausted (section 5.1.1)
         self.streams[number] = stream
 
     def _begin(self, stream: Stream[ResponseHead], block: bytes) -> None:
@@ -116,10 +117,10 @@ class ClientConnection(Endpoint[ResponseHead]):
 
     @property
     def _last_of_peer(self) -> int:
-        return 0  # servers open none
+        return 0  # server push is disabled
 
     def _begin_waiting(self) -> None:
-        """Send the requests whose turn it is."""
+        """Send queued requests, up to the server's stream limit."""
         while self._waiting and len(self.streams) < self._streams_max and self.takes_requests:
             stream, block = self._waiting.popitem(last=False)
             stream.window_out = self._stream_window_out
@@ -146,7 +147,7 @@ class ClientConnection(Endpoint[ResponseHead]):
     # -- time --------------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: float, *, is_taking: bool = False) -> None:
-        """See Endpoint. While nobody waits for an answer, the server need not show that it is there."""
+        """Run the keepalive checks. A connection without open streams sends no pings."""
         if self._settled and not (self.streams or self.over):
             self.heard_ms, self._pinged_ms = now_ms, None
         else:
@@ -159,7 +160,7 @@ class ClientConnection(Endpoint[ResponseHead]):
         return self.heard_ms + self._limits.keepalive_ms
 
     def _is_stuck(self, now_ms: float, is_taking: bool) -> bool:
-        """Never: a server may let a stream wait, and whoever calls it has time limits."""
+        """Always False: a server may apply backpressure to a stream, and calls have their own deadlines."""
         return False
 
     # -- input -------------------------------------------------------------------------------------------------------
@@ -170,15 +171,16 @@ class ClientConnection(Endpoint[ResponseHead]):
                 self._needed_bytes = len(_HTTP1)
                 return -1
             raise Failed(
-                ErrorCode.HTTP_1_1_REQUIRED, f"it speaks HTTP/1.1, not gRPC, and said: {_readable(data.splitlines()[0])}"
+                ErrorCode.HTTP_1_1_REQUIRED,
+                f"the server speaks HTTP/1.1, not gRPC, and responded: {_readable(data.splitlines()[0])}",
             )
-        if data[0]:  # the first byte of a length; settings are never that long
-            raise Failed(ErrorCode.PROTOCOL_ERROR, "it does not speak HTTP/2")
+        if data[0]:  # the high byte of the frame length, which is 0 for any SETTINGS frame
+            raise Failed(ErrorCode.PROTOCOL_ERROR, "the server does not speak HTTP/2")
         return 0
 
     def _on_settings(self, flags: int, number: int, payload: bytes) -> None:
         if not (self._settled or flags & frames.ACK):
-            self._streams_max = frames.STREAM_ID_MAX  # unless it says otherwise
+            self._streams_max = frames.STREAM_ID_MAX  # unlimited unless the settings specify a limit
         super()._on_settings(flags, number, payload)
         self._begin_waiting()
 
@@ -189,12 +191,12 @@ class ClientConnection(Endpoint[ResponseHead]):
             super()._set(name, value)
 
     def _on_block(self, number: int, block: bytes, ends: bool) -> None:
-        """A whole header block: the first one of a response, or its trailers."""
+        """Handle a complete header block: the headers or trailers of a response."""
         if len(block) > self._limits.header_block_bytes_max:
-            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "a header block is too long")
+            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too large")
         stream = self.streams.get(number)
         if stream is None:
-            self._headers.decode(block)  # keeps the table the peer's
+            self._headers.decode(block)  # keeps the HPACK table in sync
             self._on_late_frame(number, None, "HEADERS")
             return
         try:
@@ -203,7 +205,7 @@ class ClientConnection(Endpoint[ResponseHead]):
             self._reset_by_rule(stream, ErrorCode.PROTOCOL_ERROR)
             return
         is_first = stream.head is _AWAITED
-        is_interim = head.status // 100 == 1  # the response itself is still to come (section 8.1)
+        is_interim = head.status // 100 == 1  # the final response follows (section 8.1)
         if bool(head.status) is not is_first or not (is_first or ends) or (is_interim and ends):
             self._reset_by_rule(stream, ErrorCode.PROTOCOL_ERROR)
         elif is_interim:
@@ -224,14 +226,14 @@ class ClientConnection(Endpoint[ResponseHead]):
             self._conclude(stream)
 
     def _conclude(self, stream: Stream[ResponseHead]) -> None:
-        """The response is complete. What is left of the request is of no use."""
+        """Close a stream whose response is complete, and discard any unsent part of the request."""
         if stream.last is None or stream.unsent:
             self._reset(stream, ErrorCode.CANCEL)
         else:
             self._forget(stream)
 
     def _on_goaway(self, payload: bytes) -> None:
-        """The server leaves. It serves the streams up to the one that it names."""
+        """Handle GOAWAY. The server still processes the streams up to the last stream ID in the frame."""
         self._count_idle_frame()
         last = int.from_bytes(payload[:4], "big") & frames.STREAM_ID_MAX
         if int.from_bytes(payload[4:8], "big") != ErrorCode.NO_ERROR:
@@ -247,5 +249,5 @@ class ClientConnection(Endpoint[ResponseHead]):
 
 
 def _readable(text: bytes) -> str:
-    """As much of a peer's text as an error shows."""
+    """Truncate and sanitize text from the peer for use in an error message."""
     return "".join(each if each.isprintable() else "?" for each in text[:FAREWELL_BYTES_MAX].decode("latin-1"))

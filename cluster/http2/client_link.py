@@ -1,4 +1,4 @@
-"""One connection of a client on asyncio: hands out what arrives, and ends calls whose time is up."""
+"""One client connection on asyncio, which dispatches received events to calls and enforces their deadlines."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from cluster.http2.messages import Outcome, outcome_of
 from cluster.http2.status import StatusCode
 
 DEADLINES_S: Final = 0.01
-"""Calls whose deadlines are so close together end together."""
+"""The granularity of the deadline timer."""
 STOOD_STILL_S: Final = 0.5
-"""A timer that fires so late was held up by this process. What the server sent meanwhile has not been read yet."""
+"""A timer that fires this late indicates that the process was paused, so data from the server may still be unread."""
 
 _ERROR_CODES: Final = frozenset(ErrorCode)
 _CODES: Final[dict[int, StatusCode]] = {
@@ -29,11 +29,14 @@ _CODES: Final[dict[int, StatusCode]] = {
     ErrorCode.ENHANCE_YOUR_CALM: StatusCode.RESOURCE_EXHAUSTED,
     ErrorCode.INADEQUATE_SECURITY: StatusCode.PERMISSION_DENIED,
 }
-"""Of streams that are reset; others are INTERNAL. See "HTTP2 Transport Mapping" in gRPC's own documentation."""
+"""The gRPC status for each RST_STREAM error code; others map to INTERNAL. See "HTTP2 Transport Mapping" in the gRPC docs."""
 
 
 class ClientLink(Link):
-    """One connection to a server. left: called when it takes no calls any more, and when it has ended."""
+    """The asyncio protocol for one HTTP/2 connection to a gRPC server.
+
+    left: called when the connection stops accepting calls, and again when it ends.
+    """
 
     connection: ClientConnection
 
@@ -48,9 +51,9 @@ class ClientLink(Link):
         super().__init__(ClientConnection(limits, loop.time() * 1000), loop)
         self.message_bytes_max = message_bytes_max
         self.gone: asyncio.Future[None] = loop.create_future()
-        """Done when the socket is closed."""
+        """Resolved when the socket has closed."""
         self.why = ""
-        """The reason for its end."""
+        """Why the connection ended."""
         self._address = address
         self._left = left
         self._timed: set[Call] = set()
@@ -62,12 +65,12 @@ class ClientLink(Link):
     # -- asyncio.Protocol --------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Send the connection preface and start the timer."""
         super().connection_made(transport)
         self._look()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
+        """Fail all calls in progress."""
         self._end("" if exc is None else reason_of(exc))
         if not self.gone.done():
             self.gone.set_result(None)
@@ -75,22 +78,22 @@ class ClientLink(Link):
     # -- for calls ---------------------------------------------------------------------------------------------------
 
     def limit(self, call: Call) -> None:
-        """End a call at its deadline."""
+        """Enforce a call's deadline."""
         self._timed.add(call)
         if call.deadline_s < self._wake_s:
             self._wake_at(call.deadline_s)
 
     def unlimit(self, call: Call) -> None:
-        """A call has ended."""
+        """Stop tracking the deadline of a finished call."""
         self._timed.discard(call)
 
     def reset(self, stream: Stream[ResponseHead]) -> None:
-        """Give a stream up."""
+        """Cancel a stream with RST_STREAM."""
         self.connection.reset(stream, ErrorCode.CANCEL)
-        self._handle(self.connection.take_events())  # it may have made room for another one
+        self._handle(self.connection.take_events())  # a queued request may have started
 
     def close(self) -> None:
-        """End the connection and its calls. What was sent before still leaves."""
+        """Close the connection and cancel its calls. Pending output is flushed first."""
         self._write()
         for stream in self.connection.lost():
             end_call(stream, CLOSED)
@@ -98,11 +101,11 @@ class ClientLink(Link):
         self.wants_to_write()
 
     def given_up(self) -> None:
-        """Nobody waits for the connection any more. It may just have opened, and its socket is closed already."""
+        """Abandon a cancelled connection attempt. The connection may just have opened, but its socket is already closed."""
         self._is_given_up = True
-        self._end("it was given up")
+        self._end("the connection attempt was cancelled")
 
-    # -- inside ------------------------------------------------------------------------------------------------------
+    # -- internal ----------------------------------------------------------------------------------------------------
 
     def _handle(self, events: list[Event]) -> None:
         for event in events:
@@ -130,14 +133,14 @@ class ClientLink(Link):
 
     def _reset_outcome(self, code: int) -> Outcome:
         if code == ErrorCode.REFUSED_STREAM:
-            why = self.connection.farewell or "it has too many, or is leaving"
-            return NotTaken(StatusCode.UNAVAILABLE, f"{self._address} did not take the call: {why}")
+            why = self.connection.farewell or "the server is at its stream limit or is shutting down"
+            return NotTaken(StatusCode.UNAVAILABLE, f"{self._address} refused the call: {why}")
         name = ErrorCode(code).name if code in _ERROR_CODES else f"{code:#x}"
         return Outcome(_CODES.get(code, StatusCode.INTERNAL), f"the call was reset: {name}")
 
     def _end(self, why: str) -> None:
-        """The connection has ended, and so have its calls."""
-        self.why = self.why or self.connection.farewell or why or "the server has closed it"
+        """Fail all calls because the connection has ended."""
+        self.why = self.why or self.connection.farewell or why or "the server closed it"
         outcome = Outcome(StatusCode.UNAVAILABLE, f"the connection to {self._address} has ended: {self.why}")
         for stream in self.connection.lost():
             end_call(stream, outcome)
@@ -155,7 +158,8 @@ class ClientLink(Link):
             return
         super()._write()
         if self.connection.over:
-            # `close` alone waits until the server has read everything. uvloop writes at the end of a turn.
+            # `close` alone would wait for the server to read everything. Deferred, because uvloop flushes at the end of an
+            # iteration.
             self.loop.call_soon(self._transport.abort)
 
     def _wake_at(self, time_s: float) -> None:
@@ -172,7 +176,7 @@ class ClientLink(Link):
             self._look()
 
     def _look(self) -> None:
-        """End calls whose time is up, and look whether the server is there."""
+        """Cancel the calls whose deadline has passed, and run the keepalive checks."""
         now_s = self.loop.time()
         for call in [each for each in self._timed if each.deadline_s <= now_s]:
             call.cancel(OUT_OF_TIME)

@@ -1,4 +1,4 @@
-"""The server's side of an HTTP/2 connection: requests come in, and responses go out. Pure, see `endpoint.py`."""
+"""The server end of an HTTP/2 connection, which receives requests and sends responses. It is sans-I/O; see `endpoint.py`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from cluster.http2.limits import Http2Limits
 DRAIN_PING: Final = b"draining"
 NO_STREAM_LIMIT: Final = frames.STREAM_ID_MAX
 TOO_LARGE: Final = literal(b":status", b"431") + literal(b"grpc-status", b"8") + literal(b"grpc-message", b"too many headers")
-"""The answer to a request with too many headers: to browsers, and to clients of gRPC."""
+"""The response to a request with oversized headers. It is valid for both browsers and gRPC clients."""
 
 _HEAD = frames.HEAD
 
 
 class Connection(Endpoint[RequestHead]):
-    """The server's side of one connection."""
+    """The sans-I/O state machine for the server end of one HTTP/2 connection."""
 
     def __init__(self, limits: Http2Limits, now_ms: float) -> None:
         headers = HeaderDecoder(limits.header_list_bytes_max, request_head)
@@ -28,7 +28,7 @@ class Connection(Endpoint[RequestHead]):
         self._draining = False
 
     def answer(self, stream: Stream[RequestHead], head: bytes, data: bytes, trailers: bytes) -> None:
-        """A whole response: header blocks and a body between them. The usual case is one piece of output."""
+        """Send a complete response: headers, body and trailers. The fast path emits all three frames directly."""
         size = len(data)
         if (
             stream.closed
@@ -60,13 +60,13 @@ class Connection(Endpoint[RequestHead]):
         self._forget(stream)
 
     def send_headers(self, stream: Stream[RequestHead], block: bytes) -> None:
-        """Begin a response."""
+        """Send the response headers."""
         if not stream.closed:
             self._output.append(self._header_frames(stream, block, end_stream=False))
             self._served()
 
     def finish(self, stream: Stream[RequestHead], trailers: bytes | None) -> None:
-        """End the response behind what was sent: with trailers, or without."""
+        """End the response after its queued data, with optional trailers."""
         if stream.closed or stream.last is not None:
             return
         if trailers is None:
@@ -77,7 +77,10 @@ class Connection(Endpoint[RequestHead]):
             self._send_last(stream)
 
     def drain(self) -> None:
-        """Take no new streams; end when those under way have ended. Streams that are on their way here are still served."""
+        """Start a graceful shutdown: refuse new streams, and close after the open ones.
+
+        Requests already in flight are served.
+        """
         if not self._draining and not self.over:
             self._draining = True
             self._output.append(frames.goaway(NO_STREAM_LIMIT, ErrorCode.NO_ERROR))
@@ -86,7 +89,7 @@ class Connection(Endpoint[RequestHead]):
     def _send_last(self, stream: Stream[RequestHead]) -> None:
         assert stream.last is not None
         self._output.append(stream.last)
-        if not stream.ended:  # the peer need not go on (section 8.1)
+        if not stream.ended:  # the client can stop sending the request (section 8.1)
             self._output.append(frames.reset(stream.id, ErrorCode.NO_ERROR))
             self._cut_short(stream.id)
         stream.owner = None
@@ -95,18 +98,18 @@ class Connection(Endpoint[RequestHead]):
     def _greet(self, data: bytes) -> int:
         preface = frames.PREFACE
         if not preface.startswith(data[: len(preface)]):
-            raise Failed(ErrorCode.PROTOCOL_ERROR, "this is not the preface of HTTP/2")
+            raise Failed(ErrorCode.PROTOCOL_ERROR, "invalid HTTP/2 connection preface")
         if len(data) < len(preface):
             self._needed_bytes = len(preface)
             return -1
         return len(preface)
 
     def _on_block(self, number: int, block: bytes, ends: bool) -> None:
-        """A whole header block: a request, or the trailers of one."""
+        """Handle a complete header block: the headers or trailers of a request."""
         if len(block) > self._limits.header_block_bytes_max:
-            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "a header block is too long")
+            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too large")
         if number <= self._last_id:
-            self._headers.decode(block)  # keeps the table the peer's
+            self._headers.decode(block)  # keeps the HPACK table in sync
             self._on_trailers(number, ends)
             return
         self._last_id = number
@@ -144,7 +147,7 @@ class Connection(Endpoint[RequestHead]):
             self._on_data(stream, b"", 0, True)
 
     def _on_pong(self, payload: bytes) -> None:
-        """Everything that the peer sent before it knew that this side drains has arrived."""
+        """Send the final GOAWAY once the drain PING is acknowledged, when all earlier requests have arrived."""
         if payload == DRAIN_PING and self._draining and self._last_served == NO_STREAM_LIMIT:
             self._last_served = self._last_id
             self._output.append(frames.goaway(self._last_id, ErrorCode.NO_ERROR))
@@ -153,7 +156,7 @@ class Connection(Endpoint[RequestHead]):
                 self._end("")
 
     def _refuse(self, number: int, code: ErrorCode) -> None:
-        """A request that does not become a stream."""
+        """Reset a request without creating a stream for it."""
         self._output.append(frames.reset(number, code))
         self._cut_short(number)
         self._count_reset()

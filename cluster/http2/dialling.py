@@ -1,4 +1,4 @@
-"""Opens the connections of clients: to the first address of a name that answers, through a proxy if there is one, with TLS."""
+"""Client connection setup: racing the addresses of a host name, tunneling through a proxy, and TLS."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 NEXT_ADDRESS_S: Final = 0.25
-"""After this time the next address of a name is tried as well (RFC 8305 calls it the Connection Attempt Delay)."""
+"""How long to wait before also trying the next address (the Connection Attempt Delay of RFC 8305)."""
 PROXY_ANSWER_BYTES_MAX: Final = 8192
 PORT_DEFAULT: Final = 443
-"""As in gRPC."""
+"""The default port of gRPC."""
 UNIX: Final = "unix:"
 
 
 class Proxy(NamedTuple):
-    """A proxy that opens tunnels by HTTP CONNECT. user: `name:password`, if it wants one."""
+    """An HTTP proxy that supports CONNECT tunnels.
+
+    user: the credentials as `name:password`, if the proxy requires them.
+    """
 
     host: str
     port: int
@@ -27,10 +30,11 @@ class Proxy(NamedTuple):
 
 
 class Dialer:
-    """How to reach a server. Call it to open a connection; that raises OSError.
+    """A callable that opens a connection to one server, or raises OSError.
 
-    address: `host:port`, or `unix:` and the path of a socket. tls: None for plain text. server_name: must be in the server's
-    certificate.
+    address: `host:port`, or `unix:` followed by a socket path.
+    tls: the TLS context, or None for plaintext.
+    server_name: the name that the server's certificate must contain.
     """
 
     __slots__ = ("address", "proxy", "server_name", "tls")
@@ -44,25 +48,25 @@ class Dialer:
         self.proxy = proxy
 
     async def __call__(self, protocol: Callable[[], asyncio.Protocol]) -> None:
-        """protocol: makes the one that the connection gets."""
+        """Open a connection. `protocol` is the factory for its asyncio protocol."""
         opened = await self._socket()
         tls: dict[str, Any] = {} if self.tls is None else {"ssl": self.tls, "server_hostname": self.server_name}
         try:
             transport, _ = await asyncio.get_running_loop().create_connection(protocol, sock=opened, **tls)
         except BaseException as error:
             opened.close()
-            if isinstance(error, ValueError) and not isinstance(error, OSError):  # TLS takes no name such as `db..example`
-                raise OSError(f"{self.server_name!r} is no name of a server") from None
+            if isinstance(error, ValueError) and not isinstance(error, OSError):  # TLS rejects names like `db..example`
+                raise OSError(f"{self.server_name!r} is not a valid host name") from None
             raise
         encrypted = transport.get_extra_info("ssl_object")
         if encrypted is not None and encrypted.selected_alpn_protocol() != "h2":
             transport.abort()
-            raise OSError("it does not offer HTTP/2 for TLS connections")
+            raise OSError("the server does not offer HTTP/2 over TLS (ALPN)")
 
     async def _socket(self) -> socket.socket:
         if self.address.startswith(UNIX):
             if not hasattr(socket, "AF_UNIX"):
-                raise OSError("this system has no such sockets")
+                raise OSError("this system does not support Unix domain sockets")
             path = self.address.removeprefix(UNIX)
             return await _connected(socket.AF_UNIX, path.removeprefix("//") if path.startswith("///") else path)
         host, port = split_address(self.address)
@@ -71,11 +75,11 @@ class Dialer:
         try:
             return await _tunnelled(f"[{host}]:{port}" if ":" in host else f"{host}:{port}", self.proxy)
         except OSError as error:
-            raise OSError(f"the proxy {self.proxy.host}:{self.proxy.port} fails: {reason_of(error)}") from error
+            raise OSError(f"the proxy {self.proxy.host}:{self.proxy.port} failed: {reason_of(error)}") from error
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """The host and the port of `host:port`, `[host]:port` or `host`. Raises ValueError."""
+    """Parse `host:port`, `[host]:port` or `host` into a host and a port. Raises ValueError."""
     host, colon, port = address.rpartition(":")
     if not colon or port.endswith("]") or (":" in host.strip("[]") and not host.startswith("[")):
         return address.strip("[]"), PORT_DEFAULT
@@ -85,22 +89,22 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def reason_of(error: BaseException) -> str:
-    """Why a connection did not open, or ended, in the words of the operating system."""
+    """Describe why a connection failed or ended, using the operating system's message where there is one."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not trusted: {error.verify_message}"
+        return f"the server's certificate is not trusted: {error.verify_message}"
     if isinstance(error, ssl.SSLError):
         return f"TLS failed: {error.reason or error}"
     if isinstance(error, socket.gaierror):
-        return f"the name has no address: {error.strerror}"
+        return f"cannot resolve the host name: {error.strerror}"
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return "timed out"
     if isinstance(error, OSError) and error.errno is not None:
         return os.strerror(error.errno)
     return str(error) or type(error).__name__
 
 
 async def _first_connected(host: str, port: int) -> socket.socket:
-    """A connection to the first address that takes one. Raises the error of the first that failed."""
+    """Race connections to the host's addresses and return the first that succeeds. If all fail, raise the first error."""
     addresses = await _resolved(host, port)
     if len(addresses) == 1:
         return await _connected(*addresses[0])
@@ -135,14 +139,14 @@ def _close_unused(connecting: asyncio.Task[socket.socket]) -> None:
 
 
 async def _resolved(host: str, port: int) -> list[tuple[int, Any]]:
-    """The family and the address of each. Only names need a thread, which asks the resolver."""
+    """Resolve a host to (family, address) pairs. A numeric address does not need the resolver thread."""
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     except (socket.gaierror, UnicodeError):
         try:
             found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         except UnicodeError:
-            raise OSError(f"{host!r} is no name of a server") from None
+            raise OSError(f"{host!r} is not a valid host name") from None
     return list(dict.fromkeys((family, address) for family, _, _, _, address in found))
 
 
@@ -158,7 +162,7 @@ async def _connected(family: int, address: Any) -> socket.socket:
 
 
 async def _tunnelled(target: str, proxy: Proxy) -> socket.socket:
-    """A connection to `target` that a proxy has opened. Raises OSError."""
+    """Open a tunnel to `target` through a proxy. Raises OSError."""
     opened = await _first_connected(proxy.host, proxy.port)
     try:
         await _ask_for_tunnel(opened, target, proxy.user)
@@ -176,12 +180,12 @@ async def _ask_for_tunnel(opened: socket.socket, target: str, user: str) -> None
     await loop.sock_sendall(opened, f"{asked}\r\n".encode())
     answer = b""
     while not answer.endswith(b"\r\n\r\n") and len(answer) < PROXY_ANSWER_BYTES_MAX:
-        byte = await loop.sock_recv(opened, 1)  # no more, because what follows is for the protocol
+        byte = await loop.sock_recv(opened, 1)  # byte by byte, because the data after the headers belongs to the tunnel
         if not byte:
             break
         answer += byte
     if not answer.startswith(b"HTTP/") or not answer.endswith(b"\r\n\r\n"):
-        raise OSError("it does not answer in HTTP")
+        raise OSError("its response is not valid HTTP")
     status, _, text = answer.splitlines()[0].decode("latin-1").partition(" ")[2].partition(" ")
     if not status.startswith("2"):
-        raise OSError(f"it says {status} {text}")
+        raise OSError(f"it responded with {status} {text}")

@@ -1,12 +1,13 @@
-"""What both ends of an HTTP/2 connection do (RFC 9113): frames, windows, settings, pings, and a bound for each. Pure.
+"""The sans-I/O logic that both ends of an HTTP/2 connection share (RFC 9113): framing, flow control, settings and pings.
 
-The owner gives `receive` what it read, handles the events, and answers with the methods of the connection. It writes `take()`
-whenever `has_output`, calls `tick` every few seconds, and closes the socket when everything is written and `over` is set.
+The owner passes received bytes to `receive`, handles the resulting events, and responds through the connection's methods. It
+writes `take()` whenever `has_output` is true, calls `tick` every few seconds, and closes the socket once `over` is set and all
+output is written.
 
 Invariants
-- The work and memory that a frame costs are bounded whatever the peer sends: see `Http2Limits`.
-- An error of a stream ends the stream. An error of the connection sends GOAWAY; what arrives afterwards is ignored.
-- After `StreamReset` the application hears nothing more of a stream, and what it still sends there is dropped.
+- The CPU time and memory that a frame costs are bounded, whatever the peer sends (see `Http2Limits`).
+- A stream error resets the stream. A connection error sends GOAWAY, and all later input is ignored.
+- After `StreamReset`, the application gets no more events for the stream, and anything it sends on the stream is dropped.
 """
 
 from __future__ import annotations
@@ -24,26 +25,31 @@ from cluster.http2.headers import HeaderDecoder, HeadT, ResponseHead, Undecodabl
 from cluster.http2.limits import Http2Limits
 
 CONNECTION_WINDOW_BYTES: Final = 16 * 1024 * 1024
-"""Refilled as data arrive, so that a stream which nobody reads cannot hold up the others; memory has a bound of its own."""
+"""The connection window is replenished on arrival, so an unread stream cannot block the others.
+
+Memory is limited separately.
+"""
 CUT_REMEMBERED_MAX: Final = 1024
 PIECES_MAX: Final = 64
-"""Of a frame that is not whole. Each takes more memory than a few bytes."""
+"""How many fragments of an incomplete frame are buffered before they are joined. Each fragment has a memory overhead."""
 KEEPALIVE_PING: Final = b"are you?"
 SMALL_UPDATE_BYTES: Final = 128
-"""While data wait, a smaller window update counts as a frame that brings nothing."""
+"""While data is queued, a WINDOW_UPDATE with a smaller increment counts toward `idle_frames_max`."""
 
 _HEAD = frames.HEAD
 _NEVER: Final = float("inf")
 
 
 class Stream(Generic[HeadT]):
-    """One request and its response.
+    """The state of one HTTP/2 stream, which carries a request and its response.
 
-    owner: the application's to use. A stream lets go of it when the application has ended the response, so that both are freed
-    at once and not by the garbage collector.
-
-    unread: bytes that the application holds. window_in, window_out: what the peer and what this side may still send. unsent:
-    data that wait for a window. last: the frame that ends the stream behind them. at_end: called when the stream is closed.
+    owner: the application's object for the stream. It is cleared when the application ends the response, so that both objects
+        are freed without the garbage collector.
+    unread: received bytes that the application has not consumed.
+    window_in, window_out: the receive and send flow-control windows.
+    unsent: data that is blocked by flow control.
+    last: the frame that ends the stream after `unsent`.
+    at_end: called when the stream closes.
     """
 
     __slots__ = (
@@ -79,14 +85,17 @@ class Stream(Generic[HeadT]):
 
 
 class RequestReceived(Struct, frozen=True, gc=False):
-    """A request began. ended: it has no body."""
+    """An event for the headers of a new HTTP/2 request.
+
+    ended: whether the request has no body.
+    """
 
     stream: Stream[Any]
     ended: bool
 
 
 class DataReceived(Struct, frozen=True, gc=False):
-    """A part of a body. Give `consumed` its size when it is not held any more."""
+    """An event for a received chunk of an HTTP/2 body. The application calls `Endpoint.consumed` when it releases the data."""
 
     stream: Stream[Any]
     data: bytes
@@ -94,20 +103,25 @@ class DataReceived(Struct, frozen=True, gc=False):
 
 
 class StreamReset(Struct, frozen=True, gc=False):
-    """The peer gave a stream up, or broke a rule on it. code: the reason, one of `ErrorCode` or a number of the peer's."""
+    """An event for an HTTP/2 stream that was reset, either by the peer or because the peer caused a stream error.
+
+    code: an `ErrorCode`, or an unknown code from the peer.
+    """
 
     stream: Stream[Any]
     code: int = ErrorCode.NO_ERROR
 
 
 class StreamDrained(Struct, frozen=True, gc=False):
-    """Everything that was sent on a stream has left."""
+    """An event for an HTTP/2 stream whose send queue has become empty."""
 
     stream: Stream[Any]
 
 
 class ResponseEnded(Struct, frozen=True, gc=False):
-    """A response has ended with headers: its trailers, or the only ones that it has."""
+    """An event for an HTTP/2 response that ended with a header block: its trailers, or the headers of a response without a
+    body.
+    """
 
     stream: Stream[Any]
     trailers: ResponseHead
@@ -117,7 +131,7 @@ Event = RequestReceived | DataReceived | StreamReset | StreamDrained | ResponseE
 
 
 class Failed(Exception):
-    """An error of the connection."""
+    """An HTTP/2 connection error, which closes the connection with GOAWAY."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
         super().__init__(reason)
@@ -126,10 +140,13 @@ class Failed(Exception):
 
 
 class Endpoint(ABC, Generic[HeadT]):
-    """One end of a connection. HeadT: what it is told about a message, `RequestHead` or `ResponseHead`.
+    """The base class for the client and server ends of an HTTP/2 connection.
 
-    settings: what to announce beside the limits.
-    streams: those under way. over: whether the connection has ended; `reason` says why, and is empty after an orderly end.
+    HeadT: the type of the received headers, `RequestHead` or `ResponseHead`.
+    settings: the SETTINGS values to announce in addition to the limits.
+    streams: the open streams, by ID.
+    over: whether the connection has ended.
+    reason: why it ended; empty after a graceful shutdown.
     """
 
     def __init__(self, limits: Http2Limits, headers: HeaderDecoder[HeadT], settings: dict[int, int], now_ms: float) -> None:
@@ -149,45 +166,45 @@ class Endpoint(ABC, Generic[HeadT]):
         self.over = False
         self.reason = ""
         self.abandoned = False
-        """Whether it ended because the peer does not answer or read. It would not confirm an orderly end either."""
+        """Whether the connection ended because the peer stopped responding or reading. A graceful close would hang."""
         self._events: list[Event] = []
         self._held: list[bytes] = []
-        """The beginning of a frame, which has so many bytes now and needs so many to be looked at."""
+        """The fragments of an incomplete frame. It has `_held_bytes` so far, and can be parsed at `_needed_bytes`."""
         self._held_bytes = 0
         self._needed_bytes = 0
         self._greeted = False
-        """Whether the beginning is that of HTTP/2, and after it the peer's first settings have come."""
+        """Whether the first bytes were valid HTTP/2. `_settled` is set once the peer's first SETTINGS frame has arrived."""
         self._settled = False
         self._last_id = 0
-        """The newest stream that was opened."""
+        """The highest stream ID opened so far."""
         self._ending = False
-        """Whether the connection ends with its last stream."""
+        """Whether the connection closes after its last stream."""
         self._window_in = CONNECTION_WINDOW_BYTES
         self._window_out = frames.WINDOW_DEFAULT
         self._stream_window_out = frames.WINDOW_DEFAULT
         self._frame_out = frames.FRAME_SIZE_DEFAULT
         self._table_update = b""
-        """What the next header block begins with after the peer has made its table smaller (RFC 7541, section 4.2)."""
+        """The dynamic table size update that must start the next header block (RFC 7541, section 4.2)."""
         self._blocked: OrderedDict[int, Stream[HeadT]] = OrderedDict()
-        """Streams that wait for the window of the connection. A dict finds its first one only behind all that have left it."""
+        """Streams blocked on the connection window. A plain dict would scan all deleted entries to find its first one."""
         self.unread_bytes = 0
-        """What the application holds, of all streams."""
+        """Received bytes that the application has not consumed, across all streams."""
         self._block: list[bytes] | None = None
-        """A header block that goes on in CONTINUATION frames."""
+        """The fragments of a header block that awaits CONTINUATION frames."""
         self._block_bytes = 0
         self._block_stream = 0
         self._block_ends = False
         self._cut: OrderedDict[int, None] = OrderedDict()
-        """Streams that this side ended before the peer: what was on its way is no error. So are all up to `_cut_before`."""
+        """Streams that this end closed first. Late frames for them, or for IDs up to `_cut_before`, are not errors."""
         self._cut_before = 0
         self._began_ms = now_ms
         self.heard_ms = now_ms
-        """When the peer last sent anything."""
+        """When the peer last sent data."""
         self._pinged_ms: float | None = None
         self._paused = False
         self._sent_bytes = 0
         self._stuck_since: tuple[float, int] | None = None
-        """When data were first seen to wait, and what had been sent by then."""
+        """When queued data was first seen to be stalled, and the value of `_sent_bytes` at that time."""
         self._last_ping_ms = -_NEVER
         self._ping_strikes = 0
         self._interval_began_ms = now_ms
@@ -202,12 +219,14 @@ class Endpoint(ABC, Generic[HeadT]):
         return bool(self._output)
 
     def take(self) -> bytes:
-        """Everything that is to be written now."""
+        """Return and clear the pending output."""
         output, self._output = self._output, []
         return b"".join(output)
 
     def send_data(self, stream: Stream[HeadT], data: bytes) -> None:
-        """A part of the body. What the peer's windows do not admit yet waits; `StreamDrained` says when it has left."""
+        """Send a chunk of the body. Data beyond the flow-control windows is queued, and `StreamDrained` follows once it is
+        sent.
+        """
         if stream.closed or not data:
             return
         if stream.unsent is None:
@@ -218,15 +237,15 @@ class Endpoint(ABC, Generic[HeadT]):
         self._send_unsent(stream)
         self._served()
         if self.unsent_bytes > self._limits.unsent_bytes_max:
-            self._abandon(ErrorCode.ENHANCE_YOUR_CALM, "too much waits for the peer to read")
+            self._abandon(ErrorCode.ENHANCE_YOUR_CALM, "too much data is waiting for the peer to read it")
 
     def reset(self, stream: Stream[HeadT], code: ErrorCode) -> None:
-        """Give a stream up."""
+        """Reset a stream with RST_STREAM."""
         stream.owner = None
         self._reset(stream, code)
 
     def consumed(self, stream: Stream[HeadT], size: int) -> None:
-        """The application does not hold so many bytes of a body any more: the peer may send others."""
+        """Record that the application has released `size` bytes of a body, and replenish the stream's window."""
         if stream.closed:
             return
         self.unread_bytes -= size
@@ -239,22 +258,22 @@ class Endpoint(ABC, Generic[HeadT]):
             self._widen(stream, more)
 
     def expect(self, stream: Stream[HeadT], size: int) -> None:
-        """The application needs so many bytes more before it can consume any: let them come although it holds others."""
+        """Enlarge the stream's window to `size`, because the application needs that many more bytes to make progress."""
         if size > stream.window_in and not (stream.ended or stream.closed):
             self._widen(stream, size - stream.window_in)
 
     def pause(self) -> None:
-        """The socket takes no more: let data wait."""
+        """Stop emitting DATA frames, because the socket's write buffer is full."""
         self._paused = True
 
     def resume(self) -> list[Event]:
-        """The socket takes data again."""
+        """Resume emitting DATA frames."""
         self._paused = False
         self._unblock()
         return self.take_events()
 
     def lost(self) -> list[Stream[HeadT]]:
-        """The socket is gone. Returns the streams that were under way."""
+        """Handle the loss of the socket, and return the streams that were open."""
         lost = list(self.streams.values())
         for stream in lost:
             self._forget(stream)
@@ -272,12 +291,12 @@ class Endpoint(ABC, Generic[HeadT]):
         return frames.header_frames(stream.id, block, self._frame_out, end_stream=end_stream)
 
     def _served(self) -> None:
-        """Something of use went out: pings are in order again (as in gRPC's own servers)."""
+        """Reset the ping strikes after sending headers or data, as gRPC's own servers do."""
         self._ping_strikes = 0
         self._last_ping_ms = -_NEVER
 
     def _send_unsent(self, stream: Stream[HeadT]) -> bool:
-        """Send what the windows admit. Says whether that is all."""
+        """Send as much queued data as flow control allows, and return whether the queue is empty."""
         unsent = stream.unsent
         while unsent:
             data = unsent[0]
@@ -289,7 +308,7 @@ class Endpoint(ABC, Generic[HeadT]):
             if size == len(data):
                 unsent.popleft()
             else:
-                view = memoryview(data)  # the rest is not copied for each frame
+                view = memoryview(data)  # avoids copying the remainder for each frame
                 unsent[0] = view[size:]
                 data = view[:size]
             stream.window_out -= size
@@ -303,7 +322,7 @@ class Endpoint(ABC, Generic[HeadT]):
 
     @abstractmethod
     def _send_last(self, stream: Stream[HeadT]) -> None:
-        """End this side of a stream: everything before has left."""
+        """Send END_STREAM, after all queued data of the stream has been sent."""
 
     def _reset(self, stream: Stream[HeadT], code: ErrorCode) -> None:
         if not stream.closed:
@@ -337,34 +356,34 @@ class Endpoint(ABC, Generic[HeadT]):
 
     @property
     def awaits_peer(self) -> bool:
-        """Whether the peer has to answer a ping, or to read, before its time is up."""
+        """Whether a timeout is running for the peer to acknowledge a PING or to read queued data."""
         return self._pinged_ms is not None or self.unsent_bytes > 0
 
     def tick(self, now_ms: float, *, is_taking: bool = False) -> None:
-        """Look whether the peer is there, and reads. To be called every few seconds.
+        """Check that the peer is alive and reading. Call this every few seconds.
 
-        is_taking: whether the peer takes data that were written earlier. It sees a ping only behind them.
+        is_taking: whether the peer is still reading earlier output, which delays its acknowledgement of a PING.
         """
         limits = self._limits
         if self.over:
-            # The peer had so long to read what was left for it. Nothing is heard of it any more.
+            # Give the peer `stall_ms` to read the remaining output. `heard_ms` no longer advances.
             self.abandoned = self.abandoned or now_ms - self.heard_ms >= limits.stall_ms
         elif not self._settled:
             if now_ms - self._began_ms >= limits.handshake_ms:
-                self._abandon(ErrorCode.SETTINGS_TIMEOUT, "no settings came in time")
+                self._abandon(ErrorCode.SETTINGS_TIMEOUT, "timed out waiting for SETTINGS")
         elif self._is_stuck(now_ms, is_taking):
-            self._abandon(ErrorCode.ENHANCE_YOUR_CALM, "the peer does not read")
+            self._abandon(ErrorCode.ENHANCE_YOUR_CALM, "the peer stopped reading")
         elif self._pinged_ms is not None:
             if is_taking:
                 self._pinged_ms = now_ms
             elif now_ms - self._pinged_ms >= limits.keepalive_timeout_ms:
-                self._abandon(ErrorCode.NO_ERROR, "the peer does not answer")
+                self._abandon(ErrorCode.NO_ERROR, "the peer did not respond to a keepalive ping")
         elif now_ms - self.heard_ms >= limits.keepalive_ms:
             self._pinged_ms = now_ms
             self._output.append(frames.frame(frames.PING, 0, 0, KEEPALIVE_PING))
 
     def _is_stuck(self, now_ms: float, is_taking: bool) -> bool:
-        """Whether data have waited for `stall_ms`, and none left on any stream."""
+        """Whether data is queued and no stream has made progress for `stall_ms`."""
         if not self.unsent_bytes:
             self._stuck_since = None
             return False
@@ -375,7 +394,7 @@ class Endpoint(ABC, Generic[HeadT]):
     # -- input -------------------------------------------------------------------------------------------------------
 
     def receive(self, data: bytes, now_ms: float) -> list[Event]:
-        """Handle what was read. Frames that are not whole yet wait for the rest."""
+        """Process received bytes and return the resulting events. An incomplete frame is buffered."""
         if self.over:
             return []
         self.heard_ms = now_ms
@@ -389,7 +408,7 @@ class Endpoint(ABC, Generic[HeadT]):
             if self._held_bytes < self._needed_bytes:
                 if len(self._held) >= PIECES_MAX:
                     self._held = [b"".join(self._held)]
-                return []  # joined when all of the frame is here
+                return []  # the fragments are joined once the frame is complete
             data = b"".join(self._held)
         try:
             rest = self._handle(data, now_ms)
@@ -405,12 +424,12 @@ class Endpoint(ABC, Generic[HeadT]):
         return self.take_events()
 
     def take_events(self) -> list[Event]:
-        """What is to be told after a call of this side; `receive` and `resume` return it."""
+        """Return and clear the pending events. Needed only after local calls, as `receive` and `resume` return their events."""
         events, self._events = self._events, []
         return events
 
     def _handle(self, data: bytes, now_ms: float) -> bytes:
-        """Handle all whole frames; returns the rest."""
+        """Process all complete frames, and return the remaining bytes."""
         at, size = 0, len(data)
         if not self._greeted:
             at = self._greet(data)
@@ -424,7 +443,7 @@ class Endpoint(ABC, Generic[HeadT]):
             high, low, kind, flags, number = unpack(data, at)
             length = high << 8 | low
             if length > self._limits.frame_bytes_max:
-                raise Failed(ErrorCode.FRAME_SIZE_ERROR, f"a frame of {length} bytes is larger than was announced")
+                raise Failed(ErrorCode.FRAME_SIZE_ERROR, f"a frame of {length} bytes exceeds SETTINGS_MAX_FRAME_SIZE")
             end = at + frames.HEAD_BYTES + length
             if end > size:
                 self._needed_bytes = end - at
@@ -433,14 +452,14 @@ class Endpoint(ABC, Generic[HeadT]):
             at = end
             number &= frames.STREAM_ID_MAX
             if not self._settled and kind != frames.SETTINGS:
-                raise Failed(ErrorCode.PROTOCOL_ERROR, "a connection begins with settings")
+                raise Failed(ErrorCode.PROTOCOL_ERROR, "the first frame must be SETTINGS")
             if self._block is not None and (kind != frames.CONTINUATION or number != self._block_stream):
-                raise Failed(ErrorCode.PROTOCOL_ERROR, "a header block was interrupted")
+                raise Failed(ErrorCode.PROTOCOL_ERROR, "another frame interrupted a header block")
             if kind == frames.DATA:
                 stream = streams.get(number)
                 self._window_in -= length
                 if self._window_in < 0:
-                    raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "more data than the connection's window admits")
+                    raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "DATA exceeds the connection's flow-control window")
                 if flags & frames.PADDED:
                     payload = _unpadded(payload)
                 if stream is None or stream.ended:
@@ -457,7 +476,7 @@ class Endpoint(ABC, Generic[HeadT]):
 
     @abstractmethod
     def _greet(self, data: bytes) -> int:
-        """Check the first bytes. Returns how many come before the frames, or -1 if `_needed_bytes` must be here to tell."""
+        """Validate the first bytes. Returns the offset of the first frame, or -1 if `_needed_bytes` are needed to decide."""
 
     def _on_data(self, stream: Stream[HeadT], data: bytes, flow_bytes: int, ended: bool) -> None:
         size = len(data)
@@ -483,12 +502,12 @@ class Endpoint(ABC, Generic[HeadT]):
 
     def _on_headers(self, number: int, payload: bytes, flags: int) -> None:
         if not number & 1:
-            raise Failed(ErrorCode.PROTOCOL_ERROR, f"{number} is not the number of a client's stream")
+            raise Failed(ErrorCode.PROTOCOL_ERROR, f"{number} is not a valid client stream ID")
         if flags & frames.PADDED:
             payload = _unpadded(payload)
         if flags & frames.WITH_PRIORITY:
             if len(payload) < 5:
-                raise Failed(ErrorCode.FRAME_SIZE_ERROR, "a frame is too short for its priority")
+                raise Failed(ErrorCode.FRAME_SIZE_ERROR, "the HEADERS frame is too short for its priority fields")
             payload = payload[5:]
         ends = bool(flags & frames.END_STREAM)
         if flags & frames.END_HEADERS:
@@ -501,47 +520,47 @@ class Endpoint(ABC, Generic[HeadT]):
 
     def _on_continuation(self, payload: bytes, flags: int) -> None:
         if self._block is None:
-            raise Failed(ErrorCode.PROTOCOL_ERROR, "a header block goes on that did not begin")
+            raise Failed(ErrorCode.PROTOCOL_ERROR, "CONTINUATION without a preceding HEADERS frame")
         self._block.append(payload)
         self._block_bytes += len(payload)
         limits = self._limits
         if len(self._block) > limits.continuations_max + 1 or self._block_bytes > limits.header_block_bytes_max:
-            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "a header block is too long")
+            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too large")
         if flags & frames.END_HEADERS:
             block, self._block = b"".join(self._block), None
             self._on_block(self._block_stream, block, self._block_ends)
 
     @abstractmethod
     def _on_block(self, number: int, block: bytes, ends: bool) -> None:
-        """A whole header block."""
+        """Handle a complete header block."""
 
     def _on_late_frame(self, number: int, stream: Stream[HeadT] | None, what: str) -> None:
-        """A frame on a stream that the peer has ended, that is over, or that never was."""
+        """Handle a frame on a stream that is half-closed by the peer, closed, or idle."""
         if stream is not None:
             self._reset_by_rule(stream, ErrorCode.STREAM_CLOSED)
         elif number in self._cut or 0 < number <= self._cut_before:
-            self._count_idle_frame()  # it was on its way when this side ended the stream
+            self._count_idle_frame()  # the frame was in flight when this end closed the stream
         elif not number or number > self._last_id or not number & 1:
             raise Failed(ErrorCode.PROTOCOL_ERROR, f"{what} on stream {number}, which was never opened")
         else:
-            raise Failed(ErrorCode.STREAM_CLOSED, f"{what} on stream {number}, which has ended")
+            raise Failed(ErrorCode.STREAM_CLOSED, f"{what} on stream {number}, which is closed")
 
     def _on_window_update(self, number: int, payload: bytes) -> None:
         if len(payload) != 4:
-            raise Failed(ErrorCode.FRAME_SIZE_ERROR, "a window update has four bytes")
+            raise Failed(ErrorCode.FRAME_SIZE_ERROR, "a WINDOW_UPDATE payload must be four bytes")
         more = int.from_bytes(payload, "big") & frames.WINDOW_MAX
         if more < SMALL_UPDATE_BYTES and self.unsent_bytes:
-            self._count_idle_frame()  # a peer that reads byte by byte costs a frame for each
+            self._count_idle_frame()  # tiny increments would force one DATA frame for every few bytes
         if number == 0:
             self._window_out += more
             if not more or self._window_out > frames.WINDOW_MAX:
-                raise Failed(ErrorCode.FLOW_CONTROL_ERROR if more else ErrorCode.PROTOCOL_ERROR, "a window out of its bounds")
+                raise Failed(ErrorCode.FLOW_CONTROL_ERROR if more else ErrorCode.PROTOCOL_ERROR, "invalid window increment")
             self._unblock()
             return
         stream = self.streams.get(number)
         if stream is None:
             if number > self._last_id:
-                raise Failed(ErrorCode.PROTOCOL_ERROR, f"a window for stream {number}, which was never opened")
+                raise Failed(ErrorCode.PROTOCOL_ERROR, f"WINDOW_UPDATE on stream {number}, which was never opened")
             return
         stream.window_out += more
         if not more or stream.window_out > frames.WINDOW_MAX:
@@ -550,7 +569,7 @@ class Endpoint(ABC, Generic[HeadT]):
         self._go_on(stream)
 
     def _unblock(self) -> None:
-        """The window of the connection grew: those that wait for it go on, in turn."""
+        """Resume the streams that are blocked on the connection window, in round-robin order."""
         while self._blocked and self._window_out > 0 and not self._paused:
             self._go_on(self._blocked.popitem(last=False)[1])
 
@@ -572,26 +591,26 @@ class Endpoint(ABC, Generic[HeadT]):
             self._on_reset(number, payload)
         elif kind == frames.GOAWAY:
             if number or len(payload) < 8:
-                raise Failed(ErrorCode.PROTOCOL_ERROR if number else ErrorCode.FRAME_SIZE_ERROR, "a damaged GOAWAY")
+                raise Failed(ErrorCode.PROTOCOL_ERROR if number else ErrorCode.FRAME_SIZE_ERROR, "malformed GOAWAY frame")
             self._on_goaway(payload)
         elif kind == frames.PUSH_PROMISE:
-            raise Failed(ErrorCode.PROTOCOL_ERROR, "push is off")
-        else:  # PRIORITY, which is deprecated, and types that this version does not know (section 5.5)
+            raise Failed(ErrorCode.PROTOCOL_ERROR, "server push is disabled")
+        else:  # PRIORITY, which is deprecated, and unknown frame types (section 5.5)
             if kind == frames.PRIORITY and (not number or len(payload) != 5):
-                raise Failed(ErrorCode.FRAME_SIZE_ERROR if number else ErrorCode.PROTOCOL_ERROR, "a damaged PRIORITY")
+                raise Failed(ErrorCode.FRAME_SIZE_ERROR if number else ErrorCode.PROTOCOL_ERROR, "malformed PRIORITY frame")
             self._count_idle_frame()
 
     def _on_goaway(self, payload: bytes) -> None:
-        self._count_idle_frame()  # the peer ends the connection when it has its answers
+        self._count_idle_frame()  # the peer closes the connection once it has its responses
 
     def _on_pong(self, payload: bytes) -> None:
-        """The peer has answered a ping. That it is there, `receive` has noted."""
+        """Handle a PING acknowledgement. `receive` has already recorded that the peer is alive."""
 
     def _on_reset(self, number: int, payload: bytes) -> None:
         if len(payload) != 4:
-            raise Failed(ErrorCode.FRAME_SIZE_ERROR, "a reset has four bytes")
+            raise Failed(ErrorCode.FRAME_SIZE_ERROR, "a RST_STREAM payload must be four bytes")
         if not number or number > self._last_id:
-            raise Failed(ErrorCode.PROTOCOL_ERROR, f"stream {number} is reset, which was never opened")
+            raise Failed(ErrorCode.PROTOCOL_ERROR, f"RST_STREAM on stream {number}, which was never opened")
         stream = self.streams.get(number)
         if stream is not None:
             self._count_reset()
@@ -600,45 +619,45 @@ class Endpoint(ABC, Generic[HeadT]):
 
     def _on_settings(self, flags: int, number: int, payload: bytes) -> None:
         if number:
-            raise Failed(ErrorCode.PROTOCOL_ERROR, "settings belong to the connection")
+            raise Failed(ErrorCode.PROTOCOL_ERROR, "SETTINGS must be sent on stream 0")
         if len(payload) % 6 or (flags & frames.ACK and payload):
-            raise Failed(ErrorCode.FRAME_SIZE_ERROR, "settings of a wrong size")
+            raise Failed(ErrorCode.FRAME_SIZE_ERROR, "the SETTINGS frame has an invalid length")
         if flags & frames.ACK:
             return
         if self._settled:
             self._count_idle_frame()
         self._settled = True
-        # The peer goes by the new values from the acknowledgement on, so it comes before what they make possible.
+        # The peer applies the new values when it sees the ACK, so the ACK must precede any frames that rely on them.
         self._output.append(frames.frame(frames.SETTINGS, frames.ACK, 0))
-        # Of a setting that is repeated the last value counts. Each may cost a look at every stream.
+        # Apply only the last value of a repeated setting, because each one may cost a scan of all streams.
         for name, value in dict(frames.SETTING.iter_unpack(payload)).items():
             self._set(name, value)
 
     def _set(self, name: int, value: int) -> None:
         if name == frames.INITIAL_WINDOW_SIZE:
             if value > frames.WINDOW_MAX:
-                raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "an initial window out of its bounds")
+                raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "SETTINGS_INITIAL_WINDOW_SIZE is out of range")
             more = value - self._stream_window_out
             self._stream_window_out = value
             for stream in list(self.streams.values()):
                 stream.window_out += more
                 if stream.window_out > frames.WINDOW_MAX:
-                    raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "a window out of its bounds")
+                    raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "a flow-control window exceeds the maximum size")
                 if more > 0:
                     self._go_on(stream)
         elif name == frames.MAX_FRAME_SIZE:
             if not frames.FRAME_SIZE_DEFAULT <= value <= frames.FRAME_SIZE_MAX:
-                raise Failed(ErrorCode.PROTOCOL_ERROR, "a frame size out of its bounds")
+                raise Failed(ErrorCode.PROTOCOL_ERROR, "SETTINGS_MAX_FRAME_SIZE is out of range")
             self._frame_out = min(value, self._limits.frame_bytes_max)
         elif name == frames.ENABLE_PUSH:
             if value > 1:
-                raise Failed(ErrorCode.PROTOCOL_ERROR, "push is on or off")
+                raise Failed(ErrorCode.PROTOCOL_ERROR, "SETTINGS_ENABLE_PUSH must be 0 or 1")
         elif name == frames.HEADER_TABLE_SIZE and value < frames.HEADER_TABLE_DEFAULT:
-            self._table_update = b"\x20"  # this side uses no table: its size is 0 from here on
+            self._table_update = b"\x20"  # this encoder never uses the dynamic table, so set its size to 0
 
     def _on_ping(self, flags: int, number: int, payload: bytes, now_ms: float) -> None:
         if number or len(payload) != 8:
-            raise Failed(ErrorCode.PROTOCOL_ERROR if number else ErrorCode.FRAME_SIZE_ERROR, "a damaged PING")
+            raise Failed(ErrorCode.PROTOCOL_ERROR if number else ErrorCode.FRAME_SIZE_ERROR, "malformed PING frame")
         if flags & frames.ACK:
             self._on_pong(payload)
             return
@@ -664,7 +683,7 @@ class Endpoint(ABC, Generic[HeadT]):
     def _count_idle_frame(self) -> None:
         self._idle_frames += 1
         if self._idle_frames > self._limits.idle_frames_max:
-            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that bring nothing")
+            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "too many control, empty or late frames")
 
     def _fail(self, code: ErrorCode, reason: str) -> None:
         if not self.over:
@@ -673,7 +692,7 @@ class Endpoint(ABC, Generic[HeadT]):
 
     @property
     def _last_of_peer(self) -> int:
-        """The newest stream that the peer has opened."""
+        """The highest stream ID that the peer has opened."""
         return self._last_id
 
     def _abandon(self, code: ErrorCode, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""The frames of HTTP/2 (RFC 9113, section 4 to 6), as bytes."""
+"""The encoding of HTTP/2 frames (RFC 9113, sections 4 to 6)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import struct
 from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-"""What every client sends first (section 3.4)."""
+"""The client connection preface (section 3.4)."""
 
 DATA: Final = 0
 HEADERS: Final = 1
@@ -41,13 +41,13 @@ HEADER_TABLE_DEFAULT: Final = 4_096
 STREAM_ID_MAX: Final = 2**31 - 1
 
 HEAD: Final = struct.Struct(">HBBBL")
-"""Length (two and one byte), type, flags, stream."""
+"""The frame header: the 24-bit length (as two fields), type, flags and stream ID."""
 HEAD_BYTES: Final = 9
 SETTING: Final = struct.Struct(">HL")
 
 
 class ErrorCode(enum.IntEnum):
-    """Section 7."""
+    """The HTTP/2 error codes used in RST_STREAM and GOAWAY frames (RFC 9113, section 7)."""
 
     NO_ERROR = 0
     PROTOCOL_ERROR = 1
@@ -66,33 +66,33 @@ class ErrorCode(enum.IntEnum):
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """One frame."""
+    """Encode one frame."""
     size = len(payload)
     return HEAD.pack(size >> 8, size & 255, kind, flags, stream) + payload
 
 
 def settings(values: dict[int, int]) -> bytes:
-    """A SETTINGS frame."""
+    """Encode a SETTINGS frame."""
     return frame(SETTINGS, 0, 0, b"".join(SETTING.pack(name, value) for name, value in values.items()))
 
 
 def window_update(stream: int, more: int) -> bytes:
-    """A WINDOW_UPDATE frame."""
+    """Encode a WINDOW_UPDATE frame."""
     return frame(WINDOW_UPDATE, 0, stream, more.to_bytes(4, "big"))
 
 
 def reset(stream: int, code: int) -> bytes:
-    """A RST_STREAM frame."""
+    """Encode a RST_STREAM frame."""
     return frame(RST_STREAM, 0, stream, code.to_bytes(4, "big"))
 
 
 def goaway(last: int, code: int, reason: bytes = b"") -> bytes:
-    """A GOAWAY frame. last: the highest stream that is or may be served."""
+    """Encode a GOAWAY frame. `last` is the highest stream ID that was or may be processed."""
     return frame(GOAWAY, 0, 0, last.to_bytes(4, "big") + code.to_bytes(4, "big") + reason)
 
 
 def header_frames(stream: int, block: bytes, frame_size: int, *, end_stream: bool) -> bytes:
-    """HEADERS, and CONTINUATION for what does not fit into one frame."""
+    """Encode a header block as a HEADERS frame, followed by CONTINUATION frames if it does not fit."""
     flags = END_STREAM if end_stream else 0
     if len(block) <= frame_size:
         return frame(HEADERS, flags | END_HEADERS, stream, block)

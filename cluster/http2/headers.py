@@ -1,7 +1,7 @@
-"""Header blocks of HTTP/2: decoded by `hpack`, checked as requests or responses, and encoded without a table of our own.
+"""HTTP/2 header blocks: decoding with `hpack`, validation as requests or responses, and encoding without a dynamic table.
 
-Both sides repeat themselves: most calls of a connection have the same headers, and so, byte for byte, the same blocks. A block
-that leaves the decoder's table alone means the same until the table changes, so its meaning is remembered.
+Most calls on a connection have the same headers, and therefore byte-identical blocks. A block that does not modify the
+decoder's dynamic table keeps its meaning until the table changes, so the parsed result is cached.
 """
 
 from __future__ import annotations
@@ -14,40 +14,40 @@ import hpack
 
 from cluster.http2.frames import HEADER_TABLE_DEFAULT, ErrorCode
 
-logging.getLogger("hpack").setLevel(logging.INFO)  # below, it logs every header, and with them the tokens of users
+logging.getLogger("hpack").setLevel(logging.INFO)  # at DEBUG it logs every header, including users' tokens
 
 BLOCKS_REMEMBERED_MAX: Final = 512
 BLOCK_REMEMBERED_BYTES_MAX: Final = 1024
-"""Twice what a call with a token needs. A larger block is decoded every time."""
+"""Twice the size needed for a call with a token. Larger blocks are not cached."""
 REMEMBERED_BYTES_MAX: Final = 512 * 1024
-"""Of memory, for all blocks of a connection. With the table of the decoder, one byte of a block can mean kilobytes."""
+"""The memory limit of one connection's cache. Through the dynamic table, one byte of a block can expand to kilobytes."""
 HEADER_BYTES: Final = 256
-"""What a header takes in memory beside its text, which is there twice: as it came, and as the application reads it."""
+"""The memory overhead of one header, excluding its text. The text is held twice: as bytes and as decoded metadata."""
 HEADER_SIZE: Final = 32
-"""What a header counts beside its text in the size of a header list (RFC 9113, section 6.5.2)."""
+"""The overhead of one header in the size of a header list (RFC 9113, section 6.5.2)."""
 DECODED_FACTOR: Final = 4
-"""A list so many times larger than it may be is still decoded, so that only its stream ends. Beyond, the connection does."""
+"""A header list up to this multiple of the limit is decoded and fails only its stream. A larger one is a connection error."""
 
 OF_REQUESTS: Final = frozenset((b":method", b":path", b":scheme", b":authority"))
 OF_RESPONSES: Final = frozenset((b":status",))
 """The pseudo-headers (section 8.3)."""
 FORBIDDEN: Final = frozenset((b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"))
-"""Headers that belong to a connection of HTTP/1.1 (section 8.2.2)."""
+"""Connection-specific headers of HTTP/1.1, which HTTP/2 forbids (section 8.2.2)."""
 _NAME_CHARACTERS: Final = frozenset(b"!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyz")
 
 Header = tuple[bytes, bytes]
 
 
 class Malformed(Exception):
-    """A message that section 8.1.1 calls malformed: its stream is reset."""
+    """A malformed HTTP/2 request or response (RFC 9113, section 8.1.1). Its stream is reset."""
 
 
 class HeadersTooLarge(Malformed):
-    """More headers than a message may have."""
+    """The header list of an HTTP/2 message exceeds the size limit."""
 
 
 class Undecodable(Exception):
-    """A header block that ends the connection, since the table of the decoder is not the peer's any more."""
+    """An HPACK decoding failure. It is a connection error, because the dynamic table is no longer in sync with the peer."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
         super().__init__(reason)
@@ -55,9 +55,10 @@ class Undecodable(Exception):
 
 
 class Head:
-    """The headers of a message. Messages with the same block share one: it must not be changed.
+    """The decoded headers of an HTTP/2 message. Messages with identical blocks share an instance, so it must not be modified.
 
-    content_length: None when the message does not say. context: what the application derived from these headers.
+    content_length: the declared body size, or None.
+    context: a cache for whatever the application derives from these headers.
     """
 
     __slots__ = ("content_length", "context", "headers")
@@ -69,7 +70,7 @@ class Head:
 
 
 class RequestHead(Head):
-    """The headers of a request."""
+    """The decoded headers and pseudo-headers of an HTTP/2 request."""
 
     __slots__ = ("authority", "method", "path", "scheme")
 
@@ -82,7 +83,7 @@ class RequestHead(Head):
 
 
 class ResponseHead(Head):
-    """The headers of a response, or its trailers, which have no status: there it is 0."""
+    """The decoded headers or trailers of an HTTP/2 response. For trailers, `status` is 0."""
 
     __slots__ = ("status",)
 
@@ -95,9 +96,10 @@ HeadT = TypeVar("HeadT", bound=Head)
 
 
 class HeaderDecoder(Generic[HeadT]):
-    """Decodes the header blocks of one connection, in their order.
+    """A caching HPACK decoder for one connection. Header blocks must be passed to it in the order received.
 
-    list_bytes_max: of the headers of one message, decoded. understand: `request_head` or `response_head`.
+    list_bytes_max: the limit on the decoded size of one message's headers.
+    understand: the parser, `request_head` or `response_head`.
     """
 
     __slots__ = ("_decoder", "_known", "_known_bytes", "_list_bytes_max", "_table", "_understand")
@@ -112,14 +114,14 @@ class HeaderDecoder(Generic[HeadT]):
         self._known_bytes = 0
 
     def head(self, block: bytes) -> HeadT:
-        """The meaning of a block. Raises Malformed, HeadersTooLarge, and Undecodable."""
+        """Decode and validate a block. Raises Malformed, HeadersTooLarge or Undecodable."""
         known = self._known.get(block)
         if known is not None:
             return known
         headers, is_same_table = self._decode(block)
         text_bytes = sum(len(name) + len(value) for name, value in headers)
         if text_bytes + HEADER_SIZE * len(headers) > self._list_bytes_max:
-            raise HeadersTooLarge(f"the headers of a message have at most {self._list_bytes_max} bytes")
+            raise HeadersTooLarge(f"the header list must be at most {self._list_bytes_max} bytes")
         head = self._understand(headers)
         if is_same_table and len(block) <= BLOCK_REMEMBERED_BYTES_MAX:
             self._remember(block, head, len(block) + 2 * text_bytes + HEADER_BYTES * len(headers))
@@ -136,11 +138,11 @@ class HeaderDecoder(Generic[HeadT]):
         self._known_bytes = 0
 
     def decode(self, block: bytes) -> list[Header]:
-        """All headers of a block. Raises Undecodable."""
+        """Decode a block without validating it. Raises Undecodable."""
         return self._decode(block)[0]
 
     def _decode(self, block: bytes) -> tuple[list[Header], bool]:
-        """The headers, and whether the block left the table alone. If not, no block is known any more."""
+        """Return the headers, and whether the dynamic table is unchanged. A change invalidates the cache."""
         entries = self._table.dynamic_entries
         before = (entries[0] if entries else None, len(entries), self._table.maxsize)
         try:
@@ -148,42 +150,42 @@ class HeaderDecoder(Generic[HeadT]):
         except hpack.OversizedHeaderListError as error:
             raise Undecodable(ErrorCode.ENHANCE_YOUR_CALM, str(error)) from None
         except (hpack.HPACKError, IndexError, ValueError) as error:
-            raise Undecodable(ErrorCode.COMPRESSION_ERROR, f"the header block is damaged: {error}") from None
+            raise Undecodable(ErrorCode.COMPRESSION_ERROR, f"cannot decode the header block: {error}") from None
         newest = entries[0] if entries else None
         if newest is before[0] and (len(entries), self._table.maxsize) == before[1:]:
             return headers, True
-        self._forget()  # the same bytes may mean something else now
+        self._forget()  # the same bytes may now decode differently
         return headers, False
 
 
 def request_head(headers: list[Header]) -> RequestHead:
-    """Raises Malformed."""
+    """Validate and parse request headers. Raises Malformed."""
     pseudo, regular = _separated(headers, OF_REQUESTS)
     method, path = pseudo.get(b":method"), pseudo.get(b":path")
     if not method or not path or b":scheme" not in pseudo:
-        raise Malformed("a request has a method, a scheme and a path")
+        raise Malformed("a request must have :method, :scheme and :path")
     if not path.startswith(b"/") and path != b"*":
-        raise Malformed("a path begins with a slash")
+        raise Malformed(":path must start with a slash")
     return RequestHead(method, path, pseudo[b":scheme"], pseudo.get(b":authority", b""), tuple(regular))
 
 
 def response_head(headers: list[Header]) -> ResponseHead:
-    """Raises Malformed."""
+    """Validate and parse response headers or trailers. Raises Malformed."""
     pseudo, regular = _separated(headers, OF_RESPONSES)
     status = pseudo.get(b":status", b"0")
     if len(status) > 3 or not status.isdigit():
-        raise Malformed("a status has three digits")
+        raise Malformed(":status must be a three-digit number")
     return ResponseHead(int(status), tuple(regular))
 
 
 def _separated(headers: list[Header], known: frozenset[bytes]) -> tuple[dict[bytes, bytes], list[Header]]:
-    """Pseudo-headers, of those that are `known`, and the others. Raises Malformed."""
+    """Separate the pseudo-headers, which must be in `known`, from the regular headers. Raises Malformed."""
     pseudo: dict[bytes, bytes] = {}
     regular: list[Header] = []
     for name, value in headers:
         if name.startswith(b":"):
             if regular or name in pseudo or name not in known:
-                raise Malformed(f"the pseudo-header {name!r} is unknown, repeated or late")
+                raise Malformed(f"the pseudo-header {name!r} is unknown, repeated, or follows a regular header")
             pseudo[name] = value
         else:
             check_header(name, value)
@@ -192,13 +194,13 @@ def _separated(headers: list[Header], known: frozenset[bytes]) -> tuple[dict[byt
 
 
 def check_header(name: bytes, value: bytes) -> None:
-    """Raises Malformed for a field that must not be in a message (section 8.2)."""
+    """Raise Malformed if a field is not allowed in HTTP/2 (section 8.2)."""
     if not name or not _NAME_CHARACTERS.issuperset(name):
-        raise Malformed(f"{name!r} is no name of a header: they are lower case")
+        raise Malformed(f"{name!r} is not a valid header name: names must be lower-case tokens")
     if name in FORBIDDEN or (name == b"te" and value != b"trailers"):
-        raise Malformed(f"{name!r} has no place in HTTP/2")
+        raise Malformed(f"the header {name!r} is not allowed in HTTP/2")
     if b"\n" in value or b"\r" in value or b"\0" in value:
-        raise Malformed(f"the value of {name!r} has a control character")
+        raise Malformed(f"the value of {name!r} contains a control character")
 
 
 def _content_length(headers: tuple[Header, ...]) -> int | None:
@@ -207,17 +209,17 @@ def _content_length(headers: tuple[Header, ...]) -> int | None:
         return None
     value = values.pop()
     if values or not value.isdigit() or len(value) > 18:
-        raise Malformed("content-length is one number")
+        raise Malformed("content-length must be a single number")
     return int(value)
 
 
 def literal(name: bytes, value: bytes) -> bytes:
-    """A header that leaves the peer's table alone (RFC 7541, section 6.2.2)."""
+    """Encode a header as a literal without indexing (RFC 7541, section 6.2.2)."""
     return b"\x00" + _integer(len(name)) + name + _integer(len(value)) + value
 
 
 def _integer(value: int) -> bytes:
-    """RFC 7541, section 5.1, with a prefix of seven bits."""
+    """Encode an integer with a 7-bit prefix (RFC 7541, section 5.1)."""
     if value < 127:
         return bytes((value,))
     encoded = bytearray((127,))

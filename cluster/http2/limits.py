@@ -1,4 +1,4 @@
-"""A named bound for everything that a peer can make this side hold or do. Beyond one, a stream or its connection ends."""
+"""A named limit on each resource that a peer can consume. Exceeding a limit resets the stream or closes the connection."""
 
 from __future__ import annotations
 
@@ -7,33 +7,35 @@ from dataclasses import dataclass
 from typing import Final
 
 BACKLOG: Final = 1024
-"""Connections that wait to be accepted."""
+"""The listen backlog: how many connections may wait to be accepted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Http2Limits:
-    """Bounds of one connection.
+    """The resource limits and timeouts of one HTTP/2 connection.
 
-    streams_max: calls under way; further ones are refused with REFUSED_STREAM, which clients may repeat safely.
+    streams_max: concurrent streams. Further streams get REFUSED_STREAM, and clients can safely retry them.
     frame_bytes_max: the payload of one received frame.
-    header_block_bytes_max: a compressed header block over all its frames; continuations_max: its CONTINUATION frames.
-    header_list_bytes_max: the headers of one request, decoded, as RFC 9113 section 6.5.2 counts them.
-    stream_window_bytes: what a peer may send on a stream before the application has read it.
-    unread_bytes_max: what all streams together hold that the application has not read; the stream that exceeds it is reset.
-    unsent_bytes_max: what waits for the peer's windows or socket; beyond it the connection ends.
-    stall_ms: a connection on which data wait ends when its peer has taken nothing for so long.
-    handshake_ms: from the first byte until the peer's first SETTINGS have arrived.
-    silence_ms: when the server has as many connections as it may, one that has said nothing for so long gives way to a new one.
+    header_block_bytes_max: one compressed header block, across all its frames.
+    continuations_max: the CONTINUATION frames of one header block.
+    header_list_bytes_max: the decoded headers of one request, as RFC 9113 section 6.5.2 counts them.
+    stream_window_bytes: the initial flow-control window of a stream.
+    unread_bytes_max: received data that the application has not read, across all streams. The stream that exceeds it is reset.
+    unsent_bytes_max: data that is blocked by flow control or the socket. Above it, the connection is closed.
+    stall_ms: a connection with queued data is closed if the peer reads nothing for this long.
+    handshake_ms: the time from the first byte until the peer's first SETTINGS frame.
+    silence_ms: at the server's connection limit, a connection that has sent nothing for this long is evicted for a new one.
 
-    What a client may do often, but not endlessly, is counted over `interval_ms`:
+    Two limits protect against floods, and are counted per `interval_ms`:
     resets_max: streams that the peer opened and reset, or that were refused or malformed.
-    idle_frames_max: frames that bring nothing: SETTINGS, PRIORITY, unknown types, empty DATA, what comes late for a stream that
-    the server ended, and windows that grow by a few bytes.
+    idle_frames_max: frames that make no progress: SETTINGS, PRIORITY, unknown types, empty DATA, late frames for a stream that
+        the server has closed, and tiny window updates.
 
-    Keep-alive is enforced as gRPC's own servers do: a peer that pings more often than every `ping_interval_min_ms` without
-    having been sent anything meanwhile is told `too_many_pings` after `ping_strikes_max` times. The server pings a silent peer
-    after `keepalive_ms` and ends the connection when nothing comes for `keepalive_timeout_ms`. Both are short, because a viewer
-    whose process hangs keeps its place in a document for so long. A peer that still takes what was sent before has more time.
+    Keepalive is enforced as in gRPC's own servers. A peer earns a strike if it pings twice within `ping_interval_min_ms`
+    without having been sent anything in between, and gets GOAWAY with `too_many_pings` above `ping_strikes_max` strikes. The
+    server pings a silent peer after `keepalive_ms`, and closes the connection if nothing arrives within `keepalive_timeout_ms`.
+    Both are short, because a hung viewer stays connected to its documents until they expire. A peer that is still reading
+    earlier output gets more time.
     """
 
     streams_max: int = 1024
@@ -66,8 +68,9 @@ OF_CLIENTS: Final = Http2Limits(
     keepalive_ms=8_000,
     keepalive_timeout_ms=5_000,
 )
-"""For the client's side of a connection. What waits to be sent is the application's own. Streams that the server resets, and
-most of what comes late, belong to calls that were made here. Some servers measure the line by pings, often.
+"""The limits for the client end of a connection. They are looser, because unsent data is the application's own, and resets and
+most late frames belong to the client's own calls. Some servers also ping frequently to measure the bandwidth-delay product.
 
-A gateway that hangs is given up after the last two together. Nodes refuse clients that ping more often than every 5 s.
+A hung gateway is detected after `keepalive_ms + keepalive_timeout_ms`. Nodes reject clients that ping more often than every 5
+s.
 """

@@ -1,9 +1,9 @@
-"""The requests that callers without an account send over one connection: few are served at a time, and the others wait.
+"""Admission control for the unauthenticated requests on one connection: a few are served concurrently, and the rest are queued.
 
-To refuse what is too many would break pages, which ask for all their files at once.
+Rejecting the excess instead would break web pages, which request all their assets concurrently.
 
-Invariant: a request begins only while the socket takes data, and the connection's `Backlog` has room for the answer. Requests
-that wait for their body, and answers without an end, leave their place to others: `Unfinished` bounds those.
+Invariant: a request starts only while the socket is writable and the connection's `Backlog` has capacity for the response. A
+request that is waiting for its body or streaming its response gives up its slot; `Unfinished` limits those.
 """
 
 from __future__ import annotations
@@ -14,42 +14,42 @@ from cluster.http2.untaken import Backlog
 
 SERVED_MAX: Final = 8
 WAITING_BYTES_MAX: Final = 512 * 1024
-"""Of the requests that have not begun. The newest ones beyond it are refused, and clients send them again."""
+"""The memory limit for queued requests. Above it, the newest are refused, and clients retry them."""
 
 
 class Served(Protocol):
-    """A request, or a call."""
+    """The interface of an HTTP request or gRPC call that occupies a slot in the admission queue (`Line`)."""
 
     @property
     def answer_bytes(self) -> int:
-        """What its answer counts until it is made."""
+        """The size to reserve for the response until it is ready."""
         ...
 
     @property
     def untaken_bytes(self) -> int:
-        """How much of its answer waits for the client."""
+        """The bytes of the response that the client has not read yet."""
         ...
 
     def begin(self) -> None:
-        """It is served now."""
+        """Start serving the request."""
         ...
 
 
 class Waiting(Served, Protocol):
-    """A request that has not begun."""
+    """The interface of a request that is waiting in the admission queue (`Line`) and can still be refused."""
 
     @property
     def held_bytes(self) -> int:
-        """How much memory it takes."""
+        """The memory that the request occupies."""
         ...
 
     def refuse(self) -> None:
-        """It will not be served."""
+        """Reject the request without serving it."""
         ...
 
 
 class Line:
-    """Of one connection. `go_on` must follow each change."""
+    """The admission queue for the unauthenticated requests on one connection. Call `go_on` after every change."""
 
     __slots__ = ("_answered", "_back", "_served", "_waiting", "_waiting_bytes", "backlog")
 
@@ -60,43 +60,43 @@ class Line:
         self._waiting: dict[Any, int] = {}
         self._waiting_bytes = 0
         self._back: dict[Served, None] = {}
-        """Those that have a place of `Unfinished`. They come first, and are not refused."""
+        """Requests that `Unfinished` already accounts for. They have priority and are never refused."""
 
     def join(self, request: Waiting) -> None:
-        """A request has come."""
+        """Enqueue a new request."""
         self._waiting[request] = 0
         self.weigh(request)
 
     def weigh(self, request: Waiting) -> None:
-        """More of a request has come."""
+        """Update the memory accounting of a queued request after more of it has arrived."""
         if request in self._waiting:
             self._waiting_bytes += request.held_bytes - self._waiting[request]
             self._waiting[request] = request.held_bytes
 
     def step_aside(self, request: Served) -> None:
-        """A request waits for its body, or has an answer without an end."""
+        """Release the slot of a request that is waiting for its body or streaming its response."""
         self._served.discard(request)
         self.backlog.hold(request, 0)
 
     def come_back(self, request: Served) -> None:
-        """A request has its body now, or a call its message."""
+        """Enqueue, with priority, a request whose body has arrived or a call whose message has arrived."""
         self._back[request] = None
 
     def made(self, request: Served, *, is_wanted: bool) -> None:
-        """Its answer is there, or a part of it; or there will be none."""
+        """Release a request's reservation, because all or part of its response is ready, or because there will be none."""
         self.backlog.hold(request, 0)
         if is_wanted:
             self._answered.add(request)
 
     def leave(self, request: Served) -> None:
-        """The stream of a request is closed. An answer that is being made counts on, or to reset would be a way around."""
+        """Remove a request whose stream has closed. Its reservation stays, or a client could bypass the limit with resets."""
         self._served.discard(request)
         self._answered.discard(request)
         self._back.pop(request, None)
         self._waiting_bytes -= self._waiting.pop(request, 0)
 
     def go_on(self, *, socket_takes: bool) -> None:
-        """Begin the requests for which there is room now."""
+        """Start as many queued requests as the limits allow."""
         backlog = self.backlog
         while True:
             backlog.hold(self, sum([request.untaken_bytes for request in self._answered]))

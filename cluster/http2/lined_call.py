@@ -1,4 +1,4 @@
-"""A call whose token proves no account. Everybody can get such a token, so it waits in the `Line` as plain requests do."""
+"""gRPC calls whose token does not identify an account. Anyone can get such a token, so they wait in the admission queue."""
 
 from __future__ import annotations
 
@@ -18,7 +18,12 @@ if TYPE_CHECKING:
 
 
 class LinedCall(Call):
-    """Its handler runs when it is its turn. Its method has no direct handler. backlog: for handlers that answer many times."""
+    """A gRPC call from a client without an account, whose handler runs only after the admission queue (`Line`) admits it.
+
+    Such a call never uses a direct handler.
+
+    backlog: the connection's response budget, for streaming handlers.
+    """
 
     __slots__ = ("_line", "_turn", "backlog")
 
@@ -53,7 +58,7 @@ class LinedCall(Call):
 
 
 class _Turn:
-    """See `cluster.http2.line.Served`."""
+    """The entry of a `LinedCall` in the admission queue. It implements `cluster.http2.line.Served`."""
 
     answer_bytes = READ_BYTES
 

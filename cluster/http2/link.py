@@ -1,6 +1,6 @@
-"""Carries one connection over a socket of asyncio.
+"""The adapter between a sans-I/O HTTP/2 connection and an asyncio transport.
 
-What arrives in one read is handled at once, and what is sent in one turn of the loop leaves in one write.
+All data from one read is handled together, and all output from one event-loop iteration is sent in one write.
 """
 
 from __future__ import annotations
@@ -15,15 +15,13 @@ from cluster.http2.endpoint import Endpoint, Event, Stream
 from cluster.http2.messages import MessageReader
 
 WRITE_BUFFER_BYTES: Final = 1024 * 1024
-"""With more than this on its way to the socket, data wait."""
+"""The high-water mark of the transport's write buffer. Above it, DATA frames are held back."""
 TCP_INFO: Final = struct.Struct("=120xQ16xI")
-"""How many bytes the other machine has acknowledged, and how many wait to be sent: `tcpi_bytes_acked` and
-`tcpi_notsent_bytes` of Linux.
-"""
+"""Extracts `tcpi_bytes_acked` and `tcpi_notsent_bytes` from Linux's `struct tcp_info`."""
 
 
 class Link(asyncio.Protocol):
-    """connection: what it carries."""
+    """An asyncio protocol that drives one sans-I/O HTTP/2 connection. It is the base class for the client and the server."""
 
     def __init__(self, connection: Endpoint[Any], loop: asyncio.AbstractEventLoop) -> None:
         self.connection = connection
@@ -35,32 +33,32 @@ class Link(asyncio.Protocol):
         self._written_bytes = 0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Configure the transport and schedule the initial output."""
         self._transport = transport
         self._encrypted = transport.get_extra_info("ssl_object") is not None
         transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self.wants_to_write()
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
+        """Feed received bytes to the connection and dispatch its events."""
         self._handle(self.connection.receive(data, self.loop.time() * 1000))
 
     def pause_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Hold back DATA frames while the write buffer is full."""
         self.connection.pause()
 
     def resume_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Resume sending DATA frames."""
         self._handle(self.connection.resume())
 
     def wants_to_write(self) -> None:
-        """Write at the end of this turn of the loop."""
+        """Schedule a write for the end of this event-loop iteration."""
         if not self._writing:
             self._writing = True
             self.loop.call_soon(self._write)
 
     def let_come(self, stream: Stream[Any], reader: MessageReader | None) -> None:
-        """All messages of a stream that are whole have been read: let the peer send more, at least the rest of one."""
+        """Replenish a stream's window after its complete messages have been read, by at least the rest of a partial message."""
         held = reader.size if reader is not None else 0
         if stream.unread > held:
             self.connection.consumed(stream, stream.unread - held)
@@ -69,22 +67,22 @@ class Link(asyncio.Protocol):
         self.wants_to_write()
 
     def tick(self) -> None:
-        """See `Endpoint.tick`."""
+        """Run the connection's keepalive and stall checks."""
         is_taking = self.connection.awaits_peer and self._is_taking()
         self.connection.tick(self.loop.time() * 1000, is_taking=is_taking)
         if self.connection.has_output or self.connection.abandoned:
             self.wants_to_write()
 
     def abort(self) -> None:
-        """End now."""
+        """Close the connection immediately."""
         self._write()
         if self._encrypted:
-            self._transport.abort()  # `close` would wait until the peer has confirmed the end
+            self._transport.abort()  # `close` would wait for the peer's TLS close_notify
         else:
             self._transport.close()
 
     def _is_taking(self) -> bool:
-        """Whether the peer takes what the kernel has for it. Where the kernel does not tell, it shows by taking more itself."""
+        """Whether the peer is reading buffered output. Without TCP_INFO, this is inferred from the transport's buffer."""
         before = self._taken_bytes
         if hasattr(socket, "TCP_INFO"):
             self._taken_bytes, is_taking = taken_since(self._transport, before)
@@ -101,22 +99,23 @@ class Link(asyncio.Protocol):
             self._written_bytes += len(data)
             self._transport.write(data)
         if self.connection.abandoned:
-            self._transport.abort()  # `close` waits until the peer has read everything
+            self._transport.abort()  # `close` would wait for the peer to read everything
         elif self.connection.over and not closing:
             self._transport.close()
 
     @abstractmethod
     def _handle(self, events: list[Event]) -> None:
-        """Tell the owners of the streams."""
+        """Dispatch events to the owners of their streams."""
 
 
 def taken_since(transport: asyncio.Transport, before: int) -> tuple[int, bool]:
-    """How many bytes the other machine has taken, and whether these are more than `before` while others wait for it. Those can
-    be megabytes in the kernel, which asyncio does not count. It has none for a moment if the other machine is faster than us.
+    """Return the bytes that the peer has acknowledged, and whether that exceeds `before` while more data is pending.
+
+    The kernel can buffer megabytes that asyncio does not count. Its buffer can also be briefly empty if the peer is fast.
     """
     try:
         found = transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
         taken, waiting = TCP_INFO.unpack(found)
-    except (AttributeError, OSError, struct.error):  # another system than Linux, or the connection has just ended
+    except (AttributeError, OSError, struct.error):  # not Linux, or the connection has just closed
         return 0, False
     return taken, taken > before and (waiting > 0 or transport.get_write_buffer_size() > 0)

@@ -1,4 +1,4 @@
-"""Stops listening without losing a connection that was just accepted."""
+"""Closes a listener without leaking a connection that was just accepted."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import asyncio
 
 
 async def stop_listening(server: asyncio.Server) -> None:
-    """Close the listening sockets of a server when everything that they accepted has its protocol, which can close it.
+    """Close a server's listening sockets once every accepted connection has a protocol that can close it.
 
-    asyncio makes the transport of a connection one turn after it was accepted. If the server is closed in between, that fails,
-    and the connection stays open until the garbage collector finds it.
+    asyncio creates a connection's transport one loop iteration after the accept. If the server is closed in between, that step
+    fails, and the connection stays open until it is garbage collected.
     """
     loop = asyncio.get_running_loop()
     for listener in server.sockets:

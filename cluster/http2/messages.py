@@ -1,6 +1,6 @@
-"""The gRPC wire protocol over HTTP/2: messages behind their prefix, time-outs, statuses as trailers.
+"""The gRPC wire protocol over HTTP/2: length-prefixed messages, timeouts, and statuses in trailers.
 
-See "gRPC over HTTP2" in gRPC's own documentation.
+See "gRPC over HTTP2" in the gRPC documentation.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from cluster.http2.headers import Header, ResponseHead, check_header, literal
 from cluster.http2.status import Metadata, StatusCode
 
 PREFIX: Final = struct.Struct(">BL")
-"""Whether the message is compressed, and its length."""
+"""The message prefix: the compressed flag and the length."""
 PREFIX_BYTES: Final = 5
 ENCODINGS: Final = {b"identity": 0, b"deflate": zlib.MAX_WBITS, b"gzip": zlib.MAX_WBITS | 16}
-"""How messages may be compressed, with the window bits that zlib wants to hear."""
+"""The supported message encodings, with the `wbits` value that zlib needs for each."""
 
 POST: Final = b"\x83"
 STATUS_OK: Final = b"\x88"
-"""`:method: POST` and `:status: 200`, from the static table."""
+"""`:method: POST` and `:status: 200`, as indexes into the HPACK static table."""
 USER_AGENT: Final = b"moot-python"
 CONTENT_TYPE: Final = b"application/grpc"
 RESPONSE_HEAD: Final = (
@@ -34,7 +34,7 @@ RESPONSE_HEAD: Final = (
 TRAILERS_OK: Final = literal(b"grpc-status", b"0")
 _SECONDS: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 TIMEOUT_MAX: Final = 10**8
-"""A time-out has at most eight digits."""
+"""A `grpc-timeout` value has at most eight digits."""
 _CODES: Final = {b"%d" % code: code for code in StatusCode}
 _CODE_BY_HTTP_STATUS: Final[dict[int, StatusCode]] = {
     400: StatusCode.INTERNAL,
@@ -47,13 +47,16 @@ _CODE_BY_HTTP_STATUS: Final[dict[int, StatusCode]] = {
     504: StatusCode.UNAVAILABLE,
 }
 _NO_METADATA: Final = frozenset((b"grpc-status", b"grpc-message", b"grpc-accept-encoding", b"content-type"))
-"""Headers that mean something to gRPC itself."""
+"""Headers that gRPC reserves, which are not passed on as metadata."""
 MESSAGE_SAFE: Final = " !\"#$&'()*+,/:;<=>?@[\\]^`{|}~"
-"""Every printable character but the percent sign travels as it is."""
+"""`grpc-message` leaves every printable ASCII character unescaped, except the percent sign."""
 
 
 class CallFailed(Exception):
-    """A call that ends with a status before its handler has a say. bound: the one of the server that was reached."""
+    """An error with which the transport ends a gRPC call, independently of its handler.
+
+    bound: the name of the server limit that was exceeded, if any.
+    """
 
     def __init__(self, code: StatusCode, details: str, bound: str = "") -> None:
         super().__init__(details)
@@ -63,22 +66,22 @@ class CallFailed(Exception):
 
 
 def timeout_s(value: bytes) -> float:
-    """A `grpc-timeout`. Raises CallFailed."""
+    """Parse a `grpc-timeout` value into seconds. Raises CallFailed."""
     seconds = _SECONDS.get(value[-1:])
     if seconds is None or not value[:-1].isdigit() or len(value) > 9:
-        raise CallFailed(StatusCode.INTERNAL, "grpc-timeout is a number of at most 8 digits and a unit")
+        raise CallFailed(StatusCode.INTERNAL, "grpc-timeout must be at most 8 digits followed by a unit")
     return int(value[:-1]) * seconds
 
 
 def metadata_of(headers: Iterable[Header]) -> Metadata:
-    """What handlers see of the headers. Raises CallFailed."""
+    """Convert headers to gRPC metadata, decoding binary values. Raises CallFailed."""
     metadata: list[tuple[str, str | bytes]] = []
     for name, value in headers:
         if name.endswith(b"-bin"):
             try:
                 parts = [b64decode(part + b"=" * (-len(part) % 4), validate=True) for part in value.split(b",")]
             except binascii.Error:
-                raise CallFailed(StatusCode.INTERNAL, f"{name.decode()} is not base64") from None
+                raise CallFailed(StatusCode.INTERNAL, f"{name.decode()} is not valid base64") from None
             metadata += [(name.decode(), part) for part in parts]
         else:
             metadata.append((name.decode(), value.decode("latin-1")))
@@ -87,7 +90,7 @@ def metadata_of(headers: Iterable[Header]) -> Metadata:
 
 @functools.lru_cache
 def timeout_header(timeout_ms: int) -> bytes:
-    """`grpc-timeout` as a header. Rounded up to two digits, so that most calls have the same headers, byte for byte."""
+    """Encode a `grpc-timeout` header. It is rounded up to two significant digits, so that most calls have identical headers."""
     unit = 10 ** max(0, len(str(timeout_ms)) - 2)
     rounded = -(-timeout_ms // unit) * unit
     value = b"%dm" % rounded if rounded < TIMEOUT_MAX else b"%dS" % min(rounded // 1000, TIMEOUT_MAX - 1)
@@ -95,7 +98,7 @@ def timeout_header(timeout_ms: int) -> bytes:
 
 
 def request_headers(path: str, scheme: str, authority: str, metadata: Metadata) -> bytes:
-    """The header block that begins a call. Raises Malformed for metadata that no header can carry."""
+    """Encode the request headers of a call. Raises Malformed if the metadata is not valid as headers."""
     block = POST + literal(b":scheme", scheme.encode()) + literal(b":path", path.encode())
     block += literal(b":authority", authority.encode()) + literal(b"te", b"trailers")
     block += literal(b"content-type", CONTENT_TYPE) + literal(b"user-agent", USER_AGENT)
@@ -107,7 +110,7 @@ def request_headers(path: str, scheme: str, authority: str, metadata: Metadata) 
 
 
 class Outcome(NamedTuple):
-    """How a call has ended: its status, the text of that, and the metadata behind it."""
+    """The final status of a gRPC call: its code, message and trailing metadata."""
 
     code: StatusCode
     details: str = ""
@@ -118,7 +121,7 @@ DONE: Final = Outcome(StatusCode.OK)
 
 
 def outcome_of(response: ResponseHead, trailers: ResponseHead) -> Outcome:
-    """How a call has ended. response: its first headers; for one without an answer they are the trailers, too."""
+    """Determine a call's final status. In a trailers-only response, `response` and `trailers` are the same."""
     if trailers.context is None:
         found = dict(trailers.headers)
         if b"grpc-status" not in found:
@@ -140,18 +143,18 @@ def _told(found: dict[bytes, bytes], headers: Iterable[Header]) -> Outcome:
 
 
 def _without_status(response: ResponseHead) -> Outcome:
-    """See "HTTP to gRPC status code mapping" in gRPC's own documentation."""
+    """Derive a status from a response without `grpc-status`. See "HTTP to gRPC status code mapping" in the gRPC docs."""
     if response.status != 200:
         code = _CODE_BY_HTTP_STATUS.get(response.status, StatusCode.UNKNOWN)
-        return Outcome(code, f"an HTTP server answered, not a gRPC server: status {response.status}")
+        return Outcome(code, f"the response is plain HTTP, not gRPC: status {response.status}")
     kind = dict(response.headers).get(b"content-type", b"")
     if not kind.startswith(CONTENT_TYPE):
-        return Outcome(StatusCode.UNKNOWN, f"an HTTP server answered, not a gRPC server: {kind[:100].decode('latin-1')!r}")
+        return Outcome(StatusCode.UNKNOWN, f"the response is plain HTTP, not gRPC: {kind[:100].decode('latin-1')!r}")
     return Outcome(StatusCode.UNKNOWN, "the call ended without a status")
 
 
 def trailers(code: int, details: str, metadata: Iterable[tuple[str, str | bytes]]) -> bytes:
-    """The header block that ends a call."""
+    """Encode the trailers that end a call."""
     block = literal(b"grpc-status", b"%d" % code)
     if details:
         block += literal(b"grpc-message", quote(details, safe=MESSAGE_SAFE).encode())
@@ -164,38 +167,43 @@ def _header(name: str, value: str | bytes) -> Header:
 
 
 def framed(message: bytes) -> bytes:
-    """A message as it goes into the body of a response."""
+    """Add the gRPC length prefix to a message."""
     return PREFIX.pack(0, len(message)) + message
 
 
 class Packed(bytes):
-    """A message that is still compressed. A frame of them can be a thousand times as large when it is unpacked, and all bounds
-    count what has come. So each is unpacked only when it is its turn.
+    """A gRPC message that is still compressed.
+
+    A frame of such messages can expand a thousandfold, while all limits count received bytes. Each message is therefore
+    decompressed only when it is read.
     """
 
     __slots__ = ()
 
 
 class MessageReader:
-    """Takes the messages out of a body, however it was cut. window_bits: of its compression, 0 for none."""
+    """An incremental parser that extracts length-prefixed gRPC messages from the chunks of a body.
+
+    window_bits: the zlib `wbits` of the call's encoding, or 0 if it is uncompressed.
+    """
 
     __slots__ = ("_held", "_message_bytes_max", "_needed", "_window_bits", "size")
 
     def __init__(self, message_bytes_max: int, window_bits: int) -> None:
         self._message_bytes_max = message_bytes_max
         self._window_bits = window_bits
-        self._held = bytearray()  # many small pieces would take more memory than their text
+        self._held = bytearray()  # a list of small chunks would have too much memory overhead
         self._needed = PREFIX_BYTES
         self.size = 0
-        """Bytes of a message that is not whole yet."""
+        """The buffered bytes of an incomplete message."""
 
     @property
     def lacks(self) -> int:
-        """How many bytes the message that has begun still lacks."""
+        """How many bytes are needed to complete the current message."""
         return self._needed - self.size if self.size else 0
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The messages that are whole now, perhaps `Packed`. Raises CallFailed."""
+        """Add a chunk and return the completed messages, which may be `Packed`. Raises CallFailed."""
         if self.size or len(data) < self._needed:
             self._held += data
             self.size += len(data)
@@ -214,7 +222,7 @@ class MessageReader:
                 self._needed = PREFIX_BYTES + length
                 break
             if data[at] and (data[at] != 1 or not self._window_bits):
-                raise CallFailed(StatusCode.INTERNAL, "a message is compressed, though no compression was agreed on")
+                raise CallFailed(StatusCode.INTERNAL, "a message is compressed, but no compression was negotiated")
             message = data[at + PREFIX_BYTES : end]
             found.append(Packed(message) if data[at] else message)
             at = end
@@ -223,21 +231,21 @@ class MessageReader:
         return found
 
     def plain(self, message: Packed) -> bytes:
-        """The message as it was before compression. Raises CallFailed."""
+        """Decompress a message. Raises CallFailed."""
         decompressor = zlib.decompressobj(self._window_bits)
         try:
             plain = decompressor.decompress(message, self._message_bytes_max + 1)
         except zlib.error:
-            raise CallFailed(StatusCode.INTERNAL, "a message cannot be decompressed") from None
+            raise CallFailed(StatusCode.INTERNAL, "cannot decompress a message") from None
         if len(plain) > self._message_bytes_max:
             raise self._too_large()
         if not decompressor.eof:
-            raise CallFailed(StatusCode.INTERNAL, "a compressed message is cut off")
+            raise CallFailed(StatusCode.INTERNAL, "a compressed message is truncated")
         return plain
 
     def _too_large(self) -> CallFailed:
         return CallFailed(
             StatusCode.RESOURCE_EXHAUSTED,
-            f"a message has at most {self._message_bytes_max} bytes, this one is larger",
+            f"a message must be at most {self._message_bytes_max} bytes",
             "message_bytes_max",
         )

@@ -1,8 +1,8 @@
-"""A transport that hands large writes to its socket piece by piece.
+"""A transport that passes large writes to its socket in small chunks.
 
-TLS copies what it is given twice, keeps the room for that as long as the connection lives, and does not tell how much it has.
+The TLS layer copies its input twice, keeps those buffers for the life of the connection, and does not report their size.
 
-Invariant: something waits here only while the socket takes nothing.
+Invariant: data is queued here only while the underlying transport is paused.
 """
 
 from __future__ import annotations
@@ -16,7 +16,13 @@ PIECE_BYTES: Final = 64 * 1024
 
 
 class PacedTransport(asyncio.Transport):
-    """Its protocol passes on `pause`, `resume` and `lost`. changed: is told `waiting_bytes`. passed_bytes: to the socket."""
+    """A transport wrapper that splits large writes into chunks, in order to bound the buffers of the TLS layer.
+
+    The protocol must forward `pause`, `resume` and `lost` to it.
+
+    changed: called with the new value of `waiting_bytes`.
+    passed_bytes: the total passed to the underlying transport.
+    """
 
     def __init__(self, inner: asyncio.Transport, changed: Callable[[int], None], *, is_paused: bool = False) -> None:
         super().__init__()
@@ -25,23 +31,23 @@ class PacedTransport(asyncio.Transport):
         self._waiting: deque[memoryview] = deque()
         self._is_paused = is_paused
         self.is_ending = False
-        """Whether it closes when all has left."""
+        """Whether the transport closes once its queue is empty."""
         self.waiting_bytes = 0
         self.passed_bytes = 0
         inner.set_write_buffer_limits(high=PIECE_BYTES)
 
     def pause(self) -> None:
-        """The socket takes no more."""
+        """Stop writing, because the underlying transport is full."""
         self._is_paused = True
 
     def resume(self) -> bool:
-        """It takes more. Returns whether it still does after what has waited."""
+        """Flush queued data, and return whether the underlying transport is still writable."""
         self._is_paused = False
         self._pass_on()
         return not self._is_paused
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """See asyncio.Transport. The data are kept, and not copied."""
+        """Write or queue data. Queued data is not copied."""
         if len(data) <= PIECE_BYTES and not self._is_paused:
             self.passed_bytes += len(data)
             self._inner.write(data)
@@ -66,40 +72,40 @@ class PacedTransport(asyncio.Transport):
             self._inner.close()
 
     def close(self) -> None:
-        """See asyncio.Transport."""
+        """Close the transport after flushing the queue."""
         self.is_ending = True
         if not self._waiting:
             self._inner.close()
 
     def abort(self) -> None:
-        """See asyncio.Transport."""
+        """Close the transport immediately."""
         self._inner.abort()
 
     def lost(self) -> None:
-        """The connection has ended. Nothing is kept until the next garbage collection."""
+        """Release the queue and the callback after the connection has ended, without waiting for garbage collection."""
         self._waiting.clear()
         self.waiting_bytes = 0
         self._changed = lambda size: None
 
     def is_closing(self) -> bool:
-        """See asyncio.Transport."""
+        """Whether the transport is closing or closed."""
         return self.is_ending or self._inner.is_closing()
 
     def get_write_buffer_size(self) -> int:
-        """See asyncio.Transport."""
+        """The bytes buffered here and in the underlying transport."""
         return self.waiting_bytes + self._inner.get_write_buffer_size()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """The socket has one piece at a time, whatever is wanted."""
+        """Do nothing: the high-water mark is fixed at one chunk."""
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """See asyncio.Transport."""
+        """Delegate to the underlying transport."""
         return self._inner.get_extra_info(name, default)
 
     def pause_reading(self) -> None:
-        """See asyncio.Transport."""
+        """Delegate to the underlying transport."""
         self._inner.pause_reading()
 
     def resume_reading(self) -> None:
-        """See asyncio.Transport."""
+        """Delegate to the underlying transport."""
         self._inner.resume_reading()

@@ -1,4 +1,4 @@
-"""Connections of clients on asyncio: those of HTTP/2, and those of HTTP/1.1 until another server takes them."""
+"""The asyncio protocols for accepted connections. HTTP/2 is served here, and HTTP/1.1 is delegated to another server."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _IS_GRPC: Final = re.compile(rb"application/grpc(?![A-Za-z0-9-])")
-"""gRPC-Web is something else: `application/grpc-web`."""
+"""Does not match `application/grpc-web`, which is a different protocol."""
 
 TOLD_APART_BYTES = 4
-"""So many bytes tell HTTP/2 from every method of HTTP/1.1."""
+"""The number of bytes that distinguishes the HTTP/2 preface from every HTTP/1.1 method."""
 
 TURN_BYTES_MAX = 256 * 1024
-"""With more than this unread, a connection is read once in a turn of the loop."""
+"""With more unread input than this, a connection is read only once per event-loop iteration."""
 UNTAKEN_BYTES_MAX: Final = 256 * 1024
-"""Headers and resets have no window, so they are written also while the socket takes nothing. After so many bytes of them the
-connection is not read either.
+"""HEADERS and RST_STREAM frames are not flow-controlled, so they are written even while the socket is full. After this many
+such bytes, the server also stops reading from the connection.
 """
 
 
 class FirstBytes(asyncio.Protocol):
-    """A new connection, until it is known what it speaks: by ALPN, or by its first bytes."""
+    """The initial protocol of an accepted connection, which detects HTTP/2 or HTTP/1.1 from ALPN or from the first bytes."""
 
     def __init__(self, server: Http2Server) -> None:
         self._server = server
@@ -53,7 +53,7 @@ class FirstBytes(asyncio.Protocol):
         self.began_s = server.loop.time()
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Admit or reject the connection, and switch to HTTP/2 if ALPN selected it."""
         self._transport = transport
         server = None if spare_files.must_refuse(transport) else self._server.admit()
         if server is None:
@@ -68,7 +68,7 @@ class FirstBytes(asyncio.Protocol):
             server.silent[self] = None
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
+        """Buffer bytes until the protocol is known, then hand the connection over."""
         self._server.silent.pop(self, None)
         self._data += data
         if len(self._data) < TOLD_APART_BYTES and PREFACE.startswith(self._data):
@@ -82,7 +82,7 @@ class FirstBytes(asyncio.Protocol):
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
+        """Unregister the connection."""
         self._server.forget(self)
 
     def _hand_over(self, protocol: asyncio.Protocol) -> None:
@@ -95,8 +95,8 @@ class FirstBytes(asyncio.Protocol):
     async def _open_http1(self, http1: Http1) -> None:
         try:
             protocol = await http1()
-        except Exception:  # it is loaded at the first request, and there may be too many open files
-            logger.exception("a connection of HTTP/1.1 cannot be served", log_event("http1_connection_failed"))
+        except Exception:  # the HTTP/1.1 server is imported lazily, which fails if file descriptors run out
+            logger.exception("cannot serve an HTTP/1.1 connection", log_event("http1_connection_failed"))
             self._transport.abort()
             return
         if not self._transport.is_closing():
@@ -105,19 +105,19 @@ class FirstBytes(asyncio.Protocol):
         self._server.forget(self)
 
     def tick(self) -> None:
-        """Close a connection that says nothing."""
+        """Close the connection if it has not identified its protocol within the handshake timeout."""
         if self._opening is None and (self._server.loop.time() - self.began_s) * 1000 > self._server.limits.handshake_ms:
             self._transport.abort()
 
     def drain(self) -> None:
-        """It has not asked for anything yet."""
+        """Close the connection, which has no requests yet."""
         self._transport.abort()
 
     abort = drain
 
 
 class Http1Protocol(asyncio.Protocol):
-    """One connection of HTTP/1.1. `served_by` does all the work; this only keeps it among the connections of the server."""
+    """A wrapper that registers an HTTP/1.1 connection with the server and delegates all work to the protocol `served_by`."""
 
     def __init__(self, server: Http2Server, served_by: asyncio.Protocol) -> None:
         self._server = server
@@ -125,45 +125,48 @@ class Http1Protocol(asyncio.Protocol):
         self._served_by = served_by
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Register the connection and delegate to `served_by`."""
         self._transport = transport
         self._server.connections.add(self)
         self._served_by.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
+        """Delegate to `served_by`."""
         self._served_by.data_received(data)
 
     def eof_received(self) -> bool | None:
-        """See asyncio.Protocol."""
+        """Delegate to `served_by`."""
         return self._served_by.eof_received()
 
     def pause_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Delegate to `served_by`."""
         self._served_by.pause_writing()
 
     def resume_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Delegate to `served_by`."""
         self._served_by.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
+        """Unregister the connection and delegate to `served_by`."""
         self._server.forget(self)
         self._served_by.connection_lost(exc)
 
     def tick(self) -> None:
-        """Nothing: whoever serves it has its own time limits."""
+        """Do nothing: `served_by` has its own timeouts."""
 
     def drain(self) -> None:
-        """Nothing: whoever serves it closes it when the request under way is answered."""
+        """Do nothing: `served_by` closes the connection after responding to the current request."""
 
     def abort(self) -> None:
-        """End now."""
+        """Close the connection immediately."""
         self._transport.abort()
 
 
 class Http2Protocol(Link):
-    """One connection of HTTP/2. peer: who it is from, as gRPC spells it."""
+    """The asyncio protocol for one accepted HTTP/2 connection. It routes each stream to a gRPC method or the ASGI application.
+
+    peer: the client's address, in gRPC's peer format.
+    """
 
     connection: Connection
 
@@ -173,28 +176,28 @@ class Http2Protocol(Link):
         self.peer = ""
         self.client: tuple[str, int] | None = None
         self.has_account = False
-        """Whether a message has shown that somebody has."""
+        """Whether a message on this connection has authenticated its caller."""
         self.incomplete: dict[Call, float] = {}
-        """Calls of which a part of a message is missing, and since when."""
+        """The calls that await the rest of a message, and when each began to wait."""
         self._requests = 0
-        """Streams that are no calls."""
+        """The number of open streams that are not gRPC calls."""
         self._backlog: Backlog | None = None
         self._line: Line | None = None
-        """Of callers without an account, once one has come."""
+        """The admission queue, created on the first unauthenticated request."""
         self._paused_at: int | None = None
-        """How much had been written when the socket took no more; None while it takes."""
+        """The value of `_written_bytes` when writing was paused, or None while the socket is writable."""
         self._counted = 0
         self._counted_bytes = 0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Record the client's address and register the connection."""
         super().connection_made(transport)
         self.client = _client_of(transport)
         self.peer = peer_name(self.client)
         self.server.connections.add(self)
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol. One turn of the loop can bring megabytes, so the requests have a turn of their own before."""
+        """Process input. One loop iteration can deliver megabytes, so reading pauses to let the handlers run first."""
         super().data_received(data)
         if self.connection.unread_bytes > TURN_BYTES_MAX and not self._transport.is_closing():
             self._transport.pause_reading()
@@ -209,7 +212,7 @@ class Http2Protocol(Link):
         return self._paused_at is not None and self._written_bytes - self._paused_at > UNTAKEN_BYTES_MAX
 
     def pause_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Hold back output while the write buffer is full."""
         super().pause_writing()
         if self._backlog is not None:
             self._backlog.transport.pause()
@@ -217,7 +220,7 @@ class Http2Protocol(Link):
             self._paused_at = self._written_bytes
 
     def resume_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Resume output, and resume reading if it was paused because of unsent output."""
         if self._backlog is not None and not self._backlog.transport.resume():
             return
         was_clogged, self._paused_at = self._is_clogged, None
@@ -226,7 +229,7 @@ class Http2Protocol(Link):
             self._read_on()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
+        """Cancel all streams and release the connection's resources."""
         self.server.forget(self)
         for stream in self.connection.lost():
             if stream.owner is not None:
@@ -238,7 +241,7 @@ class Http2Protocol(Link):
         self._count()
 
     def tick(self) -> None:
-        """See `Link`. Calls whose messages do not come in time end."""
+        """Run the keepalive checks, and fail the calls whose incomplete messages have timed out."""
         super().tick()
         if self.incomplete:
             now_s = self.loop.time()
@@ -246,7 +249,7 @@ class Http2Protocol(Link):
                 call.look(now_s - since_s)
 
     def drain(self) -> None:
-        """End when the calls under way have ended."""
+        """Close the connection once the calls in progress have ended."""
         self.connection.drain()
         self.wants_to_write()
 
@@ -269,7 +272,7 @@ class Http2Protocol(Link):
             stream = event.stream
             owner = stream.owner
             if type(event) is RequestReceived:
-                if not stream.closed:  # what was reset at once costs nothing
+                if not stream.closed:  # a stream that was reset immediately never starts a handler
                     self._begin(stream, event.ended)
             elif owner is None:
                 continue
@@ -290,7 +293,7 @@ class Http2Protocol(Link):
             route = self._route(head)
             is_doubted = route is asgi.PLAIN_OF_STRANGER or (isinstance(route, Route) and route.is_lined)
             if not (is_doubted and any(name == b"authorization" for name, _ in head.headers)):
-                head.context = route  # a token may count later, as when the keys of its provider have come
+                head.context = route  # a rejected token is not cached: it may pass once its provider's keys are fetched
         if route is asgi.PLAIN:
             self._requests += 1
             stream.at_end = self._request_ended
@@ -322,17 +325,20 @@ class Http2Protocol(Link):
         return self._line
 
     def _refusal(self, stream: Stream[RequestHead], route: Route) -> CallFailed | None:
-        """Why there is no room for one more call. Callers without an account have their part of it, and always one call."""
+        """Return an error if another call would exceed a limit.
+
+        Unauthenticated clients have a quota, but always get one call.
+        """
         server, is_alone = self.server, len(self.connection.streams) == 1
         if server.calls - self._counted + len(self.connection.streams) - self._requests > server.calls_max:
             if is_alone and stream.head.path == server.first:
                 return None
-            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many calls are under way", "calls_max")
+            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many concurrent calls", "calls_max")
         if route.has_account or is_alone:
             return None
         client = self.client or NO_ADDRESS
         if not server.unfinished.enter(client):
-            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many calls without a token are under way", "calls_max")
+            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many concurrent unauthenticated calls", "calls_max")
         stream.at_end = partial(server.unfinished.leave, client)
         return None
 
@@ -342,7 +348,7 @@ class Http2Protocol(Link):
             self._line.leave(in_line)
 
     def _route(self, head: RequestHead) -> object:
-        """What a request with these headers is: a `Route` to a handler, why there is none, or a plain request."""
+        """Route a request by its headers. Returns a `Route`, a `CallFailed`, or a marker for a non-gRPC request."""
         named = dict(head.headers)
         if not _IS_GRPC.match(named.get(b"content-type", b"")):
             shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers])
@@ -351,10 +357,10 @@ class Http2Protocol(Link):
             metadata = metadata_of(head.headers)
             method = self.server.method(head.path.decode("latin-1"))
             if head.method != b"POST" or method is None:
-                raise CallFailed(StatusCode.UNIMPLEMENTED, "there is no such method")
+                raise CallFailed(StatusCode.UNIMPLEMENTED, "unknown gRPC method")
             encoding = named.get(b"grpc-encoding", b"identity")
             if encoding not in ENCODINGS:
-                raise CallFailed(StatusCode.UNIMPLEMENTED, f"messages compressed by {encoding!r} are not understood")
+                raise CallFailed(StatusCode.UNIMPLEMENTED, f"the message encoding {encoding!r} is not supported")
             given = named.get(b"grpc-timeout")
             has_account = self.server.doubt(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)
@@ -372,7 +378,7 @@ def _client_of(transport: asyncio.Transport) -> tuple[str, int] | None:
 
 
 def peer_name(client: tuple[str, int] | None) -> str:
-    """The address of a client, as gRPC spells it."""
+    """Format a client's address in gRPC's peer format."""
     if client is None:
         return "unix:"
     host, port = client

@@ -1,4 +1,4 @@
-"""Listens for HTTP/2 and, on the same port, HTTP/1.1."""
+"""A server that accepts HTTP/2 and HTTP/1.1 on the same port."""
 
 from __future__ import annotations
 
@@ -19,27 +19,31 @@ from cluster.http2.tls import TlsListener
 from cluster.http2.unfinished import Unfinished
 
 TICK_S: Final = 1.0
-"""How often connections are asked whether their peers are there."""
+"""The interval of the keepalive and timeout checks."""
 
 Http1 = Callable[[], Awaitable[asyncio.Protocol]]
-"""Makes the protocol of a connection that speaks HTTP/1.1."""
+"""A factory for the protocol of an HTTP/1.1 connection."""
 
 
 class Http2Server:
-    """Build it, `listen`, and `stop` it for good.
+    """A server for gRPC, plain HTTP/2 and HTTP/1.1 on one port. Call `listen` to start it; after `stop`, it cannot be
+    restarted.
 
-    methods: of gRPC, by their paths.
-    limits: of each connection. message_bytes_max: one received message. calls_max, connections_max: of the whole server.
-    unfinished: how much callers may leave so.
-    http1: see `Http1`. Without it a connection that speaks HTTP/1.1 is closed.
-    app: answers requests over HTTP/2 that are no gRPC calls. direct: is asked before, see `DirectApp`.
-    explain: gives the trailers of a call that the server ends itself.
-    doubt: looks at the headers of a call or a request. If they do not prove that the caller has an account, it returns what is
-    answered to a message that is too large for such callers.
-    introducing: the path of a method whose messages say who calls. Its handler has to call `Call.prove`.
-    first: the path of a method that is served also when there are too many calls, if its connection has no other.
-    overflow: answers connections beyond connections_max, to say that there are too many. It has a bound of its own, beyond
-    which connections are closed. It starts and stops with this server.
+    methods: the gRPC methods, by path.
+    limits: the limits of each connection.
+    message_bytes_max: the size limit of one received message.
+    calls_max, connections_max: the limits of the whole server.
+    unfinished: the budget for incomplete requests.
+    http1: creates the protocol for an HTTP/1.1 connection. If it is None, such connections are closed.
+    app: the ASGI application for non-gRPC requests over HTTP/2.
+    direct: a fast-path handler that is tried before `app`.
+    explain: returns the trailing metadata for a call that the server itself fails.
+    doubt: authenticates request headers. It returns None if the caller has an account, and otherwise the error to send if a
+        message exceeds the size limit for unauthenticated clients.
+    introducing: the path of a method that authenticates through its messages. Its handler must call `Call.prove`.
+    first: the path of a method that is exempt from `calls_max` if it is the only call on its connection.
+    overflow: a server that accepts connections above `connections_max` only to report the overload. Above its own limit,
+        connections are closed. It starts and stops with this server.
     """
 
     def __init__(
@@ -74,7 +78,7 @@ class Http2Server:
         self.unfinished = unfinished or Unfinished()
         self.connections: set[FirstBytes | Http1Protocol | Http2Protocol] = set()
         self.silent: dict[FirstBytes, None] = {}
-        """Those of which nothing has been heard, the oldest first."""
+        """The connections that have sent nothing yet, oldest first."""
         self.calls = 0
         self.loop: asyncio.AbstractEventLoop
         self._methods = methods or {}
@@ -82,23 +86,24 @@ class Http2Server:
         self._further: list[asyncio.Server] = []
         self._overflow = overflow
         self._beside: list[Http2Server] = []
-        """Servers that run as long as this one."""
+        """Auxiliary servers that start and stop with this one."""
         self._timer: asyncio.TimerHandle | None = None
         self._stopping = False
         self._all_gone: asyncio.Event | None = None
         """Set when the last connection has ended after `stop`."""
 
     def method(self, path: str) -> Method | None:
-        """Where calls of a path go."""
+        """Look up the method for a path."""
         return self._methods.get(path)
 
     async def listen(
         self, host: str, port: int, tls: ssl.SSLContext | None = None, plain_text: Http2Server | None = None
     ) -> int:
-        """Begin to serve. Returns the port, which is a free one for 0. Raises OSError.
+        """Start serving, and return the bound port. Port 0 selects a free port. Raises OSError.
 
-        tls: must offer `h2` and `http/1.1` by ALPN. plain_text: answers clients that speak plain text although there is TLS;
-        without it their connections are closed. It stops with this server.
+        tls: must offer `h2` and `http/1.1` through ALPN.
+        plain_text: serves clients that send plaintext to the TLS port, and stops with this server. If it is None, such
+            connections are closed.
         """
         self.loop = asyncio.get_running_loop()
         if tls is None:
@@ -116,11 +121,11 @@ class Http2Server:
         return bound
 
     async def listen_too(self, host: str, port: int) -> None:
-        """Serve plain text at one more address. Call it after `listen`. Raises OSError."""
+        """Also serve plaintext on another address. Call this after `listen`. Raises OSError."""
         self._further.append(await self.loop.create_server(lambda: FirstBytes(self), host, port, backlog=BACKLOG))
 
     async def stop(self, grace_s: float) -> None:
-        """Take no new calls, let those under way end within the grace, and cut off the rest."""
+        """Stop accepting calls, give those in progress `grace_s` to finish, and abort the rest."""
         if self._timer is None:
             return
         self._timer.cancel()
@@ -145,14 +150,14 @@ class Http2Server:
 
     @property
     def room(self) -> int:
-        """How many more connections get an answer, if only that there are too many."""
+        """How many more connections can be accepted, including by the overflow server."""
         own = max(0, self.connections_max - len(self.connections))
         return own if self._overflow is None else own + self._overflow.room
 
     def admit(self) -> Http2Server | None:
-        """The server for a new connection: this one, or `overflow`; None if both have as many as they may, or stop.
+        """Choose the server for a new connection: this one or `overflow`. Returns None if both are full or stopping.
 
-        Sockets on which nobody speaks must not keep clients out, so the oldest of them gives way.
+        Silent sockets must not lock clients out, so the oldest one is evicted if necessary.
         """
         if self._stopping:
             return None
@@ -166,7 +171,7 @@ class Http2Server:
         return None if self._overflow is None else self._overflow.admit()
 
     def forget(self, connection: FirstBytes | Http1Protocol | Http2Protocol) -> None:
-        """A connection has ended."""
+        """Unregister a connection that has ended."""
         self.connections.discard(connection)
         if isinstance(connection, FirstBytes):
             self.silent.pop(connection, None)

@@ -1,9 +1,9 @@
-"""Keeps some of the files that a process may have open for its own work: no connection that it accepts may use them.
+"""Reserves part of the process's file descriptors for its own work, so that accepted connections cannot use them.
 
-Otherwise clients would take the last file, and the next log or table file that cannot be opened ends the process.
+Otherwise clients could exhaust the descriptors, and the process would exit when it fails to open a log or table file.
 
-Invariant: the system gives out the lowest free number. So while connections with the highest numbers are refused, there are as
-many files left, also after thousands were accepted at once.
+Invariant: the operating system allocates the lowest free descriptor. Rejecting connections with the highest descriptors
+therefore keeps that many free, even after a burst of thousands of accepts.
 """
 
 from __future__ import annotations
@@ -14,39 +14,42 @@ import resource
 from typing import Final
 
 KEPT_SHARE: Final = 4
-"""A quarter of the files is kept. The storage engine may keep as many table files open, and opens them one after the other."""
+"""A quarter of the descriptors is reserved.
+
+The storage engine may keep that many table files open, and opens them gradually.
+"""
 KEPT_MIN: Final = 16
 
 
 def limit() -> int:
-    """How many files this process may have open."""
+    """The process's limit on open files."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return 1 << 20 if soft == resource.RLIM_INFINITY else soft
 
 
 def kept(files: int) -> int:
-    """How many of them no connection may use."""
+    """The number of reserved descriptors, given the limit `files`."""
     return max(KEPT_MIN, files // KEPT_SHARE)
 
 
 def first_spare(files: int) -> int:
-    """The lowest number that no connection may have."""
+    """The lowest reserved descriptor, given the limit `files`."""
     return files - kept(files)
 
 
 def is_spare(number: int) -> bool:
-    """Whether the file with this number is one of those."""
+    """Whether a descriptor is in the reserved range."""
     return number >= first_spare(limit())
 
 
 def must_refuse(transport: asyncio.BaseTransport) -> bool:
-    """Whether a connection that was just accepted uses one of them."""
+    """Whether a newly accepted connection uses a reserved descriptor."""
     accepted = transport.get_extra_info("socket")
     return accepted is not None and is_spare(accepted.fileno())
 
 
 def are_short() -> bool:
-    """Whether only these are left, so that new connections are refused."""
+    """Whether only reserved descriptors are left, so that new connections are rejected."""
     try:
         lowest = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:

@@ -1,15 +1,15 @@
-"""The status codes of gRPC, and the error of a call that ended with another one than OK."""
+"""The gRPC status codes, and the error for a call that ends with a status other than OK."""
 
 from __future__ import annotations
 
 import enum
 
 Metadata = tuple[tuple[str, str | bytes], ...]
-"""Names and values. The names of binary values end with `-bin`."""
+"""Pairs of name and value. The names of binary values end in `-bin`."""
 
 
 class StatusCode(enum.IntEnum):
-    """See "Status codes and their use in gRPC" in gRPC's own documentation."""
+    """The gRPC status codes, as defined in "Status codes and their use in gRPC"."""
 
     OK = 0
     CANCELLED = 1
@@ -31,7 +31,11 @@ class StatusCode(enum.IntEnum):
 
 
 class RpcError(Exception):
-    """A call that has failed. details: the text of its status. trailers: what came with it."""
+    """The error for a gRPC call that ended with a status other than OK.
+
+    details: the status message.
+    trailers: the trailing metadata.
+    """
 
     def __init__(self, code: StatusCode, details: str, trailers: Metadata = ()) -> None:
         super().__init__(f"{code.name}: {details}")

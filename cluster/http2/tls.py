@@ -1,10 +1,10 @@
-"""Accepts connections on a port with TLS.
+"""The listener for a TLS port.
 
-The first byte of a connection says whether it speaks TLS. Clients that speak plain text get an answer that says so; the server
-of asyncio would close their connections without a word.
+The first byte of a connection shows whether it uses TLS. A plaintext client gets an explanatory error, whereas asyncio's own
+server would close the connection silently.
 
-Invariant: a connection that has not finished its handshake counts as one of the server, and has a time limit. One that has said
-nothing gives way when there are too many, as on a port without TLS.
+Invariant: a connection counts toward the server's limit even before its handshake completes, and the handshake has a timeout.
+At the limit, a connection that has sent nothing is evicted, as on a plaintext port.
 """
 
 from __future__ import annotations
@@ -28,15 +28,18 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 HANDSHAKE: Final = b"\x16"
-"""The type of the first TLS record (RFC 8446, section 5.1). No text begins with it."""
+"""The content type of the first TLS record (RFC 8446, section 5.1). No plaintext request starts with this byte."""
 PAUSE_S: Final = 1.0
-"""After an accept that failed."""
+"""The delay after a failed accept."""
 SHUTDOWN_S: Final = 1.0
-"""How long a client may take to confirm the end of a connection."""
+"""How long a client may take to complete the TLS shutdown."""
 
 
 class TlsListener:
-    """plain_text: the server for clients that speak plain text."""
+    """A listener that accepts TLS connections, and detects clients that send plaintext by mistake.
+
+    plain_text: the server that handles those clients.
+    """
 
     def __init__(self, server: Http2Server, plain_text: Http2Server | None, tls: ssl.SSLContext) -> None:
         self._server = server
@@ -44,12 +47,12 @@ class TlsListener:
         self._tls = tls
         self._sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        """One for each listening socket, and one for each connection before its handshake has ended."""
+        """One task per listening socket, and one per connection that has not completed its handshake."""
         self._silent: dict[asyncio.Task[None], float] = {}
-        """The connections on which nothing has been said, the oldest first, and since when."""
+        """The connections that have sent nothing yet, oldest first, with the time of their accept."""
 
     async def listen(self, host: str, port: int) -> int:
-        """Begin to accept. Returns the port. Raises OSError."""
+        """Start accepting connections, and return the bound port. Raises OSError."""
         found = await self._server.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         try:
             for family, address in dict.fromkeys((each[0], each[4]) for each in found):
@@ -64,7 +67,7 @@ class TlsListener:
         return bound
 
     def close(self) -> None:
-        """Accept nothing more, and give up the handshakes under way."""
+        """Stop accepting connections, and cancel the handshakes in progress."""
         for task in self._tasks:
             task.cancel()
         for listening in self._sockets:
@@ -79,7 +82,7 @@ class TlsListener:
         return task
 
     def _has_room(self) -> bool:
-        """Whether one more connection may begin its handshake."""
+        """Whether another connection may start its handshake. Evicts a silent connection if necessary."""
         if len(self._tasks) <= self._server.room:
             return True
         oldest = next(iter(self._silent), None)
@@ -104,7 +107,7 @@ class TlsListener:
                 accepted.close()
 
     async def _open(self, accepted: socket.socket) -> None:
-        """Find out what a connection speaks, and hand it over."""
+        """Detect whether a connection uses TLS, and pass it to the appropriate server."""
         loop, server, timeout_s = self._server.loop, self._server, self._server.limits.handshake_ms / 1000
         try:
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -125,13 +128,16 @@ class TlsListener:
                 await loop.connect_accepted_socket(lambda: FirstBytes(plain), accepted)
             else:
                 accepted.close()
-        except (OSError, asyncio.CancelledError) as error:  # OSError is also that of a handshake, and TimeoutError
-            logger.debug("a connection did not open: %(why)s", log_event("handshake_failed", why=error or type(error).__name__))
+        except (OSError, asyncio.CancelledError) as error:  # OSError includes handshake errors and TimeoutError
+            logger.debug(
+                "the handshake of a connection failed: %(why)s",
+                log_event("handshake_failed", why=error or type(error).__name__),
+            )
             accepted.close()
 
 
 async def _first_byte(accepted: socket.socket) -> bytes:
-    """The first byte of a connection, which stays there to be read; empty if the client has closed it. Raises OSError."""
+    """Peek at the first byte of a connection. The result is empty if the client has closed it. Raises OSError."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(accepted, arrived.set)

@@ -1,8 +1,8 @@
-"""What callers have begun and not finished at a server: requests whose end has not come, and streams of events.
+"""Server-wide limits on incomplete work: partly received requests, and open event streams.
 
-Callers with an account share one bound of memory. Others have a small part of everything, so that the rest stays free whatever
-they leave unfinished. Only their connection and their address are known, and neither may have all of that part. Behind a proxy
-all callers have one address, so those with an account are not counted by address.
+Authenticated clients share one memory limit. Unauthenticated clients get only a small quota of each resource, so they cannot
+exhaust it. They can be identified only by connection and address, and no single connection or address may use the whole quota.
+Authenticated clients are not limited by address, because behind a proxy all clients have the same one.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from typing import Final
 from cluster.http2.untaken import Untaken
 
 Client = tuple[str, int]
-"""The address and the port of a caller: its connection."""
+"""A client's address and port, which identify its connection."""
 NO_ADDRESS: Final = ("", 0)
-"""Of whoever comes over a socket of this machine that has none."""
+"""The placeholder for a client on a local socket that has no address."""
 
 MIB: Final = 1024 * 1024
 
 
 class Shares:
-    """How much of one thing callers without an account have: over a connection, from an address, and all together."""
+    """A quota on one resource for unauthenticated clients, enforced per connection, per address and in total."""
 
     def __init__(self, connection_max: int, address_max: int, all_max: int) -> None:
         self._connection_max = connection_max
@@ -31,7 +31,7 @@ class Shares:
         self.all = 0
 
     def take(self, client: Client, amount: int) -> bool:
-        """Take more, if there is so much for this caller."""
+        """Acquire `amount` for a client. Returns False if that would exceed a limit."""
         taken, address = self._taken, client[0]
         if (
             taken[client] + amount > self._connection_max
@@ -45,7 +45,7 @@ class Shares:
         return True
 
     def give_back(self, client: Client, amount: int) -> None:
-        """Let others have it."""
+        """Release `amount` for a client."""
         self.all -= amount
         for name in (client, client[0]):
             self._taken[name] -= amount
@@ -54,9 +54,13 @@ class Shares:
 
 
 class Unfinished:
-    """For each caller `stranger` is its connection if it has no account, else None.
+    """A server's budget for incomplete requests and their buffered input.
 
-    bytes_max: of the unfinished input of all callers together. held_bytes: what there is. untaken: the same for answers.
+    In its methods, `stranger` is the connection of an unauthenticated client, or None for an authenticated one.
+
+    bytes_max: the limit on the buffered input of all clients together.
+    held_bytes: the input that is currently buffered.
+    untaken: the corresponding budget for unread responses.
     """
 
     def __init__(self, bytes_max: int = 256 * MIB) -> None:
@@ -68,27 +72,27 @@ class Unfinished:
 
     @property
     def is_full(self) -> bool:
-        """Whether nobody may leave more unfinished."""
+        """Whether the buffered input exceeds the limit."""
         return self.held_bytes > self.bytes_max
 
     def enter(self, stranger: Client | None) -> bool:
-        """Whether there is room for one more unfinished request. If so, `leave` must follow."""
+        """Try to admit another incomplete request. On success, the caller must call `leave` later."""
         return stranger is None or self.requests.take(stranger, 1)
 
     def leave(self, stranger: Client | None) -> None:
-        """The request is whole, or over."""
+        """Release a request that is complete or has ended."""
         if stranger is not None:
             self.requests.give_back(stranger, 1)
 
     def hold(self, stranger: Client | None, size: int) -> bool:
-        """Whether there is room for so many bytes more. If so, `release` must follow."""
+        """Try to reserve `size` bytes. On success, the caller must call `release` later."""
         if self.is_full or (stranger is not None and not self.bytes.take(stranger, size)):
             return False
         self.held_bytes += size
         return True
 
     def release(self, stranger: Client | None, size: int) -> None:
-        """They are not held any more."""
+        """Release bytes that `hold` reserved."""
         self.held_bytes -= size
         if stranger is not None:
             self.bytes.give_back(stranger, size)

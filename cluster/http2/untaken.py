@@ -1,11 +1,11 @@
-"""Answers that callers without an account have asked for and not taken: one budget of a server, over all protocols.
+"""A server-wide memory budget, across all protocols, for responses that unauthenticated clients have not read.
 
-A request of some bytes can have an answer of a megabyte. How large it is shows only when it is made, so until then it counts as
-much as it may have. Each connection has room for one such answer, and all share the room for some more.
+A request of a few bytes can produce a response of a megabyte. The size is unknown until the response is ready, so the maximum
+is reserved until then. Each connection has its own allowance for one such response, and all connections share a pool for more.
 
 Invariants
-- No connection waits for another one, so whoever reads gets answers whatever others leave.
-- Beyond `BYTES_MAX` the connections end that have taken nothing for longest. One that takes what it is sent never does.
+- No connection waits for another, so a client that reads gets its responses regardless of how others behave.
+- Above `BYTES_MAX`, the connections that have been stalled longest are closed. A connection that keeps reading is never closed.
 """
 
 from __future__ import annotations
@@ -20,33 +20,36 @@ from cluster.http2.paced import PacedTransport
 
 READ_BYTES: Final = 1024 * 1024
 WRITE_BYTES: Final = 256 * 1024
-"""What the answer to a read counts until it is made, and that to a write."""
+"""The size reserved for the response to a read, and to a write, until the response is ready."""
 OWN_BYTES: Final = READ_BYTES + 64 * 1024
-"""The room of each connection. Small things that wait there hold up no read."""
+"""The allowance of each connection. The margin keeps small pending responses from blocking a read."""
 SHARED_BYTES: Final = 4 * 1024 * 1024
-"""A connection may have more while all together have less than this."""
+"""A connection may exceed its allowance while the total of all connections is below this."""
 BYTES_MAX: Final = 8 * 1024 * 1024
 LOOK_S: Final = 1.0
 STALLED_LOOKS: Final = 3
 CLOSING_LOOKS: Final = 30
-"""After so many looks without progress a connection may be ended; one that only waits to close is in any case."""
+"""After STALLED_LOOKS checks without progress, a connection may be aborted. After CLOSING_LOOKS, a closing one always is."""
 PROGRESS_BYTES: Final = 4096
-"""Less is no progress: pings and their answers are taken also by those who keep their windows shut."""
+"""The minimum that counts as progress. Even a client that keeps its flow-control windows closed reads PING frames."""
 HELD: Final = "held_bytes"
-"""In a part of a body that an ASGI application sends: how much it holds until that part was taken."""
+"""A key in an ASGI body message: how many bytes the application holds until the client has read this chunk."""
 
 
 class Untaken:
-    """Of one server. bytes: what all backlogs count."""
+    """A server's memory budget for responses that unauthenticated clients have not read.
+
+    bytes: the total of all connections' backlogs.
+    """
 
     def __init__(self) -> None:
         self.bytes = 0
         self._backlogs: dict[Backlog, None] = {}
-        """Those that have counted something since the last look."""
+        """The backlogs that are not empty, or have changed since the last check."""
         self._looking = False
 
     def count(self, backlog: Backlog, more: int) -> None:
-        """A backlog has grown, or shrunk."""
+        """Add a change in a backlog's size to the total."""
         self.bytes += more
         self._backlogs[backlog] = None
         if not self._looking:
@@ -60,7 +63,7 @@ class Untaken:
             asyncio.get_running_loop().call_later(LOOK_S, self._look_again)
 
     def look(self) -> None:
-        """`LOOK_S` has passed."""
+        """Check all backlogs for progress, and abort stalled connections if necessary. Runs every `LOOK_S`."""
         for backlog in list(self._backlogs):
             backlog.look()
         stalled = [backlog for backlog in self._backlogs if backlog.stalled >= STALLED_LOOKS]
@@ -72,17 +75,19 @@ class Untaken:
 
 
 class Backlog:
-    """Of one connection, which writes to `transport` from now on. is_paused: whether its socket takes nothing at the moment.
+    """The accounting of unread responses on one unauthenticated connection, which must then write through `transport`.
 
-    bytes: what it counts. stalled: for how many looks nothing was taken of what waits. wakes: are called when there may be
-    room that nobody has told of.
+    is_paused: whether the socket is currently not writable.
+    bytes: the bytes that are reserved or waiting to be read.
+    stalled: the number of consecutive checks in which the client made no progress.
+    wakes: callbacks that run on every check, because other connections free capacity without notice.
     """
 
     def __init__(self, untaken: Untaken, transport: asyncio.Transport, *, is_paused: bool = False) -> None:
         self._untaken = untaken
         self._counted: dict[object, int] = {}
         self._expected: dict[object, bool] = {}
-        """Answers that are being made, and whether they were at the last look."""
+        """The responses being computed, and whether each was already pending at the last check."""
         self._taken_bytes = 0
         self._closed = False
         self.bytes = 0
@@ -91,16 +96,16 @@ class Backlog:
         self.transport = PacedTransport(transport, partial(self.hold, PacedTransport), is_paused=is_paused)
 
     def has_room(self, size: int) -> bool:
-        """Whether an answer may be made that can be so large."""
+        """Whether the budget allows a response of up to `size` bytes."""
         return not self._closed and (self.bytes + size <= OWN_BYTES or self._untaken.bytes + size <= SHARED_BYTES)
 
     def expect(self, holder: object, size: int) -> None:
-        """An answer is being made. `hold` follows when it is."""
+        """Reserve `size` bytes for a response that is being computed. Call `hold` when it is ready."""
         self.hold(holder, size)
         self._expected[holder] = False
 
     def hold(self, holder: object, size: int) -> None:
-        """So many bytes wait at this holder now."""
+        """Set the number of bytes charged to `holder`."""
         self._expected.pop(holder, None)
         more = size - self._counted.pop(holder, 0)
         if self._closed:
@@ -112,12 +117,12 @@ class Backlog:
             self._untaken.count(self, more)
 
     def look(self) -> None:
-        """See whether the client takes what waits. An answer that takes long, as without a leader, holds up no others."""
+        """Check the client's progress. A slow response, as during an election, loses its reservation so that others can run."""
         late = [holder for holder, was_seen in self._expected.items() if was_seen]
         for holder in late:
             self.hold(holder, 0)
         self._expected = dict.fromkeys(self._expected, True)
-        taken = taken_since(self.transport, 0)[0] or self.transport.passed_bytes  # the kernel knows sooner, if it tells
+        taken = taken_since(self.transport, 0)[0] or self.transport.passed_bytes  # TCP_INFO shows progress sooner
         if self._counted.keys() <= self._expected.keys() or taken - self._taken_bytes >= PROGRESS_BYTES:
             self._taken_bytes, self.stalled = taken, 0
         else:
@@ -126,7 +131,7 @@ class Backlog:
             wake()
 
     def close(self) -> None:
-        """The connection has ended."""
+        """Release everything after the connection has ended."""
         for holder in list(self._counted):
             self.hold(holder, 0)
         self._closed = True

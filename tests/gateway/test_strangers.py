@@ -174,7 +174,7 @@ async def test_a_message_whose_rest_does_not_come_ends_its_call(monkeypatch: pyt
         proof = literal(b"authorization", f"Bearer {token_of('alice@staff')}".encode())
         refused = stranger.begin(b"POST", SEND, BEGUN, GRPC + proof)
         await ended(refused)
-        assert (b"grpc-message", b"the rest of a message did not come in time") in refused.head.headers
+        assert (b"grpc-message", b"timed out waiting for the rest of a message") in refused.head.headers
         stranger.leave()
 
 

@@ -273,13 +273,13 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
     [
         pytest.param(b"HTTP/1.1 400 Bad Request\r\n\r\n", StatusCode.UNAVAILABLE, "speaks HTTP/1.1, not gRPC", id="http1"),
         pytest.param(b"\x15\x03\x03\x00\x02\x02\x28", StatusCode.UNAVAILABLE, "does not speak HTTP/2", id="tls"),
-        pytest.param(b"", StatusCode.UNAVAILABLE, "the server has closed it", id="nothing"),
+        pytest.param(b"", StatusCode.UNAVAILABLE, "the server closed it", id="nothing"),
         pytest.param(BEGIN + frames.goaway(0, 11, b"too_many_pings"), StatusCode.UNAVAILABLE, "too_many_pings", id="farewell"),
         pytest.param(BEGIN + frames.reset(1, 0x99), StatusCode.INTERNAL, "the call was reset: 0x99", id="strange reset"),
         pytest.param(
             BEGIN + frames.frame(frames.HEADERS, 5, 1, b"\x8d"),
             StatusCode.UNIMPLEMENTED,
-            "not a gRPC server: status 404",
+            "not gRPC: status 404",
             id="a web server",
         ),
         pytest.param(
@@ -291,7 +291,7 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
         pytest.param(
             BEGIN + frames.frame(1, 4, 1, RESPONSE_HEAD) + frames.frame(0, 0, 1, b"\1\0\0\0\1a"),
             StatusCode.INTERNAL,
-            "no compression was agreed on",
+            "no compression was negotiated",
             id="compressed",
         ),
         pytest.param(
@@ -300,7 +300,7 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
             + frames.frame(0, 0, 1, framed(b"") * 2)
             + frames.frame(1, 5, 1, TRAILERS_OK),
             StatusCode.INTERNAL,
-            "one answer, and 2 came",
+            "one response message, got 2",
             id="two answers",
         ),
     ],
@@ -330,7 +330,7 @@ async def test_a_call_that_the_server_has_not_looked_at_is_made_once_more() -> N
 
     async with raw(answer) as to:
         error = await failure(unary(to, "Echo", b"hello"))
-        assert (error.code, "did not take the call" in error.details) == (StatusCode.UNAVAILABLE, True)
+        assert (error.code, "refused the call" in error.details) == (StatusCode.UNAVAILABLE, True)
 
 
 def test_an_answer_counts_that_came_while_the_process_was_busy(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -236,4 +236,4 @@ def test_a_silent_server_is_asked_while_somebody_waits_for_it() -> None:
     client.tick(12_699.0)
     assert not client.over
     client.tick(12_700.0)
-    assert (client.over, client.reason) == (True, "the peer does not answer")
+    assert (client.over, "keepalive ping" in client.reason) == (True, True)

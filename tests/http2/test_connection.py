@@ -269,7 +269,7 @@ def test_who_does_not_read_is_given_up_and_who_reads_slowly_is_not() -> None:
     assert not pair.server.over
     pair.server.tick(11_000.0)
     pair.server.tick(12_100.0)
-    assert pair.server.reason == "the peer does not read"
+    assert "stopped reading" in pair.server.reason
 
 
 def test_a_stream_that_is_not_read_does_not_end_a_connection_whose_calls_are_answered() -> None:
@@ -291,7 +291,7 @@ def test_an_error_ends_the_connection_once() -> None:
     pair.server.receive(b"\0\0\0\5\0\0\0\0\1", 0.0)
     assert pair.server.over
     goaway = pair.server.take()
-    assert goaway[17:].startswith(b"push is off")
+    assert goaway[17:].startswith(b"server push")
     assert int.from_bytes(goaway[13:17], "big") == ErrorCode.PROTOCOL_ERROR
     assert pair.server.receive(b"\0\0\0\5\0\0\0\0\1", 0.0) == []
     assert not pair.server.has_output

@@ -153,10 +153,10 @@ async def test_a_proxy_opens_a_tunnel(user: str) -> None:
 @pytest.mark.parametrize(
     ("said", "told"),
     [
-        (b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n", "says 407 Proxy Authentication Required"),
-        (b"SSH-2.0\r\n", "does not answer in HTTP"),
-        (b"x" * 100_000, "does not answer in HTTP"),
-        (b"\r\n\r\n", "does not answer in HTTP"),
+        (b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n", "407 Proxy Authentication Required"),
+        (b"SSH-2.0\r\n", "not valid HTTP"),
+        (b"x" * 100_000, "not valid HTTP"),
+        (b"\r\n\r\n", "not valid HTTP"),
     ],
 )
 async def test_a_proxy_that_opens_none_is_named_in_the_error(said: bytes, told: str) -> None:
@@ -171,10 +171,10 @@ async def test_a_proxy_that_opens_none_is_named_in_the_error(said: bytes, told: 
 
 
 async def test_a_name_that_cannot_be_one_is_refused() -> None:
-    with pytest.raises(OSError, match=r"'db\.\.example' is no name of a server"):
+    with pytest.raises(OSError, match=r"'db\.\.example' is not a valid host name"):
         await Dialer("db..example:7400")(Heard)
     async with server(saying(b"")) as port:
-        with pytest.raises(OSError, match=r"'\.example' is no name of a server"):
+        with pytest.raises(OSError, match=r"'\.example' is not a valid host name"):
             await Dialer(f"{HOST}:{port}", ssl.create_default_context(), ".example")(Heard)
 
 

@@ -364,7 +364,7 @@ async def test_a_client_that_reads_a_large_response_slowly_is_not_taken_for_dead
             while not protocol.connection.over:  # what fits into its socket arrives yet
                 protocol.tick()
                 await asyncio.sleep(0)
-            assert protocol.connection.reason == "the peer does not answer"
+            assert "keepalive ping" in protocol.connection.reason
 
 
 async def test_a_connection_is_closed_when_http1_cannot_be_loaded() -> None:

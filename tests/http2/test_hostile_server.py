@@ -46,16 +46,20 @@ def called(*sent: bytes, requests: int = 1) -> tuple[ClientConnection, list[Even
 @pytest.mark.parametrize(
     ("sent", "code", "told"),
     [
-        pytest.param([b"HTTP/1.1 400 Bad\r\n\r\n"], ErrorCode.HTTP_1_1_REQUIRED, "said: HTTP/1.1 400 Bad", id="http1"),
+        pytest.param([b"HTTP/1.1 400 Bad\r\n\r\n"], ErrorCode.HTTP_1_1_REQUIRED, "responded: HTTP/1.1 400 Bad", id="http1"),
         pytest.param([b"\x15\x03\x03\x00\x02\x02\x28"], ErrorCode.PROTOCOL_ERROR, "does not speak HTTP/2", id="a TLS alert"),
         pytest.param([b"SSH-2.0-OpenSSH_9.2\r\n"], ErrorCode.PROTOCOL_ERROR, "does not speak HTTP/2", id="another protocol"),
-        pytest.param([frame(frames.PING, 0, 0, b"12345678")], ErrorCode.PROTOCOL_ERROR, "begins with", id="ping first"),
-        pytest.param([BEGIN, response(2)], ErrorCode.PROTOCOL_ERROR, "client's stream", id="a stream of its own"),
+        pytest.param([frame(frames.PING, 0, 0, b"12345678")], ErrorCode.PROTOCOL_ERROR, "SETTINGS", id="ping first"),
+        pytest.param([BEGIN, response(2)], ErrorCode.PROTOCOL_ERROR, "client stream", id="a stream of its own"),
         pytest.param([BEGIN, response(3)], ErrorCode.PROTOCOL_ERROR, "never opened", id="no such request"),
-        pytest.param([BEGIN, frame(frames.PUSH_PROMISE, 4, 1, b"1234")], ErrorCode.PROTOCOL_ERROR, "push is off", id="push"),
-        pytest.param([BEGIN, response(), frame(0, 0, 1, b"x" * 16_385)], ErrorCode.FRAME_SIZE_ERROR, "larger", id="large"),
-        pytest.param([BEGIN, response(1, ALL), response(1)], ErrorCode.STREAM_CLOSED, "has ended", id="after the end"),
-        pytest.param([BEGIN, frame(frames.HEADERS, 4, 1, b"\xff\xff")], ErrorCode.COMPRESSION_ERROR, "damaged", id="bad block"),
+        pytest.param([BEGIN, frame(frames.PUSH_PROMISE, 4, 1, b"1234")], ErrorCode.PROTOCOL_ERROR, "server push", id="push"),
+        pytest.param(
+            [BEGIN, response(), frame(0, 0, 1, b"x" * 16_385)], ErrorCode.FRAME_SIZE_ERROR, "MAX_FRAME_SIZE", id="large"
+        ),
+        pytest.param([BEGIN, response(1, ALL), response(1)], ErrorCode.STREAM_CLOSED, "closed", id="after the end"),
+        pytest.param(
+            [BEGIN, frame(frames.HEADERS, 4, 1, b"\xff\xff")], ErrorCode.COMPRESSION_ERROR, "cannot decode", id="bad block"
+        ),
     ],
 )
 def test_a_broken_rule_ends_the_connection_with_its_error(sent: list[bytes], code: ErrorCode, told: str) -> None:
