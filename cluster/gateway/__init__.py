@@ -1,57 +1,57 @@
-"""The edge of a node: gRPC for clients and operators, and HTTP for documents that answer requests.
+"""The client-facing edge of a node: gRPC for clients and operators, and HTTP for documents that serve requests.
 
-The gateway knows nothing of shards or disks. All it uses of the node is the protocol `Backend`.
+The gateway is independent of shards and storage. It uses the node only through the `Backend` protocol.
 
-A message of a session comes from `cluster.http2` to `documents.py`, and goes through `session_grpc.py`, `session.py`,
-`codec.py`, `fairness.py` and `redaction.py` to the node. Its reply waits in `session.py` until `session_grpc.py` writes it
-with `events.py`.
+A session message arrives from `cluster.http2` in `documents.py`, and passes through `session_grpc.py`, `session.py`,
+`codec.py`, `fairness.py` and `redaction.py` to the node. Its reply is queued in `session.py` until `session_grpc.py` encodes it
+with `events.py` and writes it.
 
 | file | what it does |
 |---|---|
-| `server.py` | the gRPC server; begin here |
+| `server.py` | the gRPC server; start here |
 | `backend.py` | the interface to the node |
-| `entrance.py` | what gRPC, WebSockets and HTTP at one port share |
-| `calls.py` | what all gRPC handlers share: decoding, the caller, errors |
+| `entrance.py` | the state that gRPC, WebSockets and HTTP share on one port |
+| `calls.py` | helpers for all gRPC handlers: decoding, authentication, errors |
 | `documents.py` | DocumentService |
 | `unary.py` | runs single operations, and retries them within the caller's deadline |
-| `session.py`, `session_grpc.py` | sessions: many operations and watches over one stream; that stream over gRPC |
-| `shared_stream.py` | sessions of many users over one stream of gRPC |
-| `anonymous_throttle.py` | the operations of a session without an account wait for room for their answers |
-| `grpc_stream.py` | what both share: finds out who does not read |
-| `websocket_sessions.py` | sessions of browsers over WebSockets; they outlive a lost connection |
-| `websocket_protocol.py`, `frames.py` | the protocol of WebSockets, and messages as JSON |
-| `client_files.py`, `static/moot` | the client for browsers, in JavaScript |
-| `login_path.py`, `logins.py` | tells pages where people log in, and lets them get there |
-| `following.py` | follows one document, for gRPC's Watch and for HTTP |
-| `npm_package.py` | writes the same client as an npm package |
-| `worker_leases.py` | hands out asks to workers |
+| `session.py`, `session_grpc.py` | sessions, which multiplex operations and watches on one stream; their gRPC transport |
+| `shared_stream.py` | multiplexes the sessions of many users on one gRPC stream |
+| `anonymous_throttle.py` | backpressure for anonymous sessions |
+| `grpc_stream.py` | the base class of gRPC session streams; detects clients that stop reading |
+| `websocket_sessions.py` | browser sessions over WebSockets, which survive a reconnect |
+| `websocket_protocol.py`, `frames.py` | the WebSocket protocol, and the JSON encoding of session messages |
+| `client_files.py`, `static/moot` | the JavaScript client for browsers |
+| `login_path.py`, `logins.py` | login discovery for web pages, and the Content Security Policy that it needs |
+| `following.py` | streams one document's deltas, for gRPC's Watch and for HTTP |
+| `npm_package.py` | writes the browser client as an npm package |
+| `worker_leases.py` | leases asks to workers |
 | `admin.py` | AdminService |
 | `health.py`, `reflection.py` | grpc.health.v1, and server reflection |
-| `unauthenticated_streams.py` | few places for streams that need no token |
-| `codec.py` | converts messages to operations, and replies of single calls to messages |
-| `events.py` | converts replies and deltas to the messages of sessions and watches |
-| `identity.py`, `token_identity.py` | who calls, in a plain and in a secure cluster, where tokens can be revoked |
-| `stream_token.py` | ends a stream when its token does not count any more, unless the client renews it |
-| `roles.py`, `audit.py` | who may administer a secure cluster, and the log of it |
-| `refusing.py` | tells clients why they are not served: without TLS where there is TLS, or one too many |
-| `limits.py` | bounds of a gateway |
-| `fairness.py` | what each principal may use of it |
-| `redaction.py` | does not tell strangers whether a document exists |
-| `grpc_errors.py` | errors as gRPC statuses |
-| `http_port.py` | HTTP on the port of gRPC |
-| `http_service.py` | puts together what serves HTTP and WebSockets |
-| `http_ranges.py` | sends parts of files |
-| `http_files.py` | large files, on their way in and out |
-| `http_server.py`, `http_connection.py` | the HTTP server, and one connection of HTTP/1.1 |
+| `unauthenticated_streams.py` | limits the streams that need no token |
+| `codec.py` | converts messages to operations, and unary replies to messages |
+| `events.py` | converts replies and deltas to session and watch messages |
+| `identity.py`, `token_identity.py` | caller identity in a plain cluster; token authentication and revocation in a secure one |
+| `stream_token.py` | ends a stream when its token expires without renewal or is revoked |
+| `roles.py`, `audit.py` | the roles that admin calls require, and the audit log |
+| `refusing.py` | error responses for plaintext clients on a TLS port, and for excess connections |
+| `limits.py` | the gateway's resource limits |
+| `fairness.py` | rate and stream limits per principal |
+| `redaction.py` | hides from unauthorized clients whether a document exists |
+| `grpc_errors.py` | maps errors to gRPC statuses |
+| `http_port.py` | serves HTTP on the gRPC port |
+| `http_service.py` | assembles the HTTP and WebSocket handlers |
+| `http_ranges.py` | range requests |
+| `http_files.py` | streaming uploads and downloads of large files |
+| `http_server.py`, `http_connection.py` | the HTTP server, and one HTTP/1.1 connection |
 | `http_health.py` | `/-/live` and `/-/ready` |
-| `http_metrics.py` | `/-/metrics` of a secure cluster |
-| `guard.py` | refuses HTTP requests of other sites, and too large ones |
+| `http_metrics.py` | `/-/metrics` in a secure cluster |
+| `guard.py` | rejects cross-site and oversized HTTP requests |
 | `http.py` | converts HTTP requests to operations, and replies to responses |
-| `http_direct.py` | answers usual requests without a task and without ASGI |
-| `http_whole.py` | recognises a usual request of HTTP/1.1 that has arrived whole |
-| `http_watch.py` | documents as Server-Sent Events |
-| `http_errors.py`, `error_pages.py` | errors as HTTP responses: JSON, and pages for people |
-| `http_date.py` | the time of each response |
+| `http_direct.py` | the fast path for common requests, without a task or ASGI |
+| `http_whole.py` | a fast parser for complete, common HTTP/1.1 requests |
+| `http_watch.py` | watches as Server-Sent Events |
+| `http_errors.py`, `error_pages.py` | maps errors to HTTP responses: JSON for programs, HTML for browsers |
+| `http_date.py` | the Date header |
 """
 
 from cluster.gateway.limits import Limits

@@ -1,7 +1,7 @@
-"""AdminService: passes every method to the backend by its name, with request and response as dictionaries.
+"""AdminService, which dispatches every method to the backend by name, with the request and response as dictionaries.
 
 A dictionary has the fields of the message in admin.proto: integers are int, bytes are bytes, enums are their names, and an
-unset message or optional field is None. So a new method needs no code here, but a line in `roles.py`.
+unset message or optional field is None. A new method therefore needs no code here, only an entry in `roles.py`.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ from cluster.v1 import admin_pb2
 _DESCRIPTOR: Final = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
 SERVICE: Final = _DESCRIPTOR.full_name
 NODE_METADATA: Final = "moot-node"
-"""Names the node that is to answer a call, for callers who do not reach it. Releases up to 0.1.0 ignore it."""
+"""The metadata key that routes a call to a node that the caller cannot reach directly. Releases up to 0.1.0 ignore it."""
 PIECE: Final = 1_000
-"""Rows of an answer that are converted in one step of the event loop."""
+"""How many rows of a response are converted per event-loop iteration."""
 
 
 def methods(backend: Backend, identity: Identity, access: Callable[[], Access]) -> dict[str, Method]:
-    """By their names. access: see `Gateway`."""
+    """Build the service's handlers, by method name. `access` returns the current access configuration."""
     return {method.name: _method(method, backend, identity, access) for method in _DESCRIPTOR.methods}
 
 
 def _method(method: MethodDescriptor, backend: Backend, identity: Identity, access: Callable[[], Access]) -> Method:
     request_type: type[Message] = GetMessageClass(method.input_type)
     response_type: type[Message] = GetMessageClass(method.output_type)
-    by_token = isinstance(identity, TokenIdentity)  # a node that just started may not know yet that its cluster is secure
+    by_token = isinstance(identity, TokenIdentity)  # a node that just started may not know yet that the cluster is secure
 
     async def answer(principal: str, request: dict[str, Any], node: str) -> Message:
         _check_names(request)
@@ -77,12 +77,12 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
 
 
 def _named_node(call: Call) -> str:
-    """The node that is to answer, if the caller names one; empty for this one."""
+    """The node to which the caller routes the call, or an empty string for this node."""
     return next((str(value) for name, value in call.metadata if name == NODE_METADATA), "")
 
 
 def _check_names(request: dict[str, Any]) -> None:
-    """Raises InvalidName."""
+    """Validate the space and key in a request. Raises InvalidName."""
     document = request.get("document")
     if isinstance(document, dict):
         check_space(document["space"])
@@ -92,7 +92,10 @@ def _check_names(request: dict[str, Any]) -> None:
 
 
 def to_dict(message: Message) -> dict[str, Any]:
-    """Every declared field by name. The recursion ends, because no message of admin.proto contains itself."""
+    """Convert a message to a dictionary of all declared fields.
+
+    The recursion ends because admin.proto has no recursive types.
+    """
     fields: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
@@ -108,12 +111,12 @@ def to_dict(message: Message) -> dict[str, Any]:
 
 
 def from_dict(message: type[Message], fields: dict[str, Any]) -> Message:
-    """The message with these fields; None means unset. Raises ValueError or TypeError for what the message does not declare."""
+    """Build a message from a dictionary, in which None means unset. Raises ValueError or TypeError for invalid fields."""
     return message(**_without_none(fields))
 
 
 async def _from_large_dict(message: type[Message], fields: dict[str, Any]) -> Message:
-    """The same, with time for others in between: a list can have a row for each of thousands of shards."""
+    """Like `from_dict`, but yields to the event loop, because a list can have a row for each of thousands of shards."""
     long = {name: rows for name, rows in fields.items() if isinstance(rows, (list, tuple)) and len(rows) > PIECE}
     found = from_dict(message, {name: value for name, value in fields.items() if name not in long})
     for name, rows in long.items():

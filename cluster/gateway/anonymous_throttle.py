@@ -1,8 +1,8 @@
-"""Gives the operations of a caller without an account to its session one by one, as there is room for their answers.
+"""Backpressure for anonymous sessions: operations are submitted one at a time, as memory for their responses frees up.
 
-One frame can ask for a thousand views, and one turn of the node would make them all.
+Otherwise a single frame could request a thousand views, and the node would compute them all in one turn.
 
-Invariant: the session gets the operations in the order in which they came.
+Invariant: the session receives the operations in arrival order.
 """
 
 from __future__ import annotations
@@ -19,16 +19,19 @@ from cluster.v1 import documents_pb2 as wire
 
 WAITING_MAX: Final = 256
 WAITING_BYTES_MAX: Final = 256 * 1024
-"""With more frames that wait, or more bytes of them, the client is not to be read."""
+"""Above this many queued frames or bytes, the gateway stops reading from the client."""
 _ANSWER_BYTES: Final = {
     **dict.fromkeys(("grant", "unwatch", "present", "add"), 0),
     **dict.fromkeys(("create", "send", "delete", "answer"), WRITE_BYTES),
 }
-"""By the kind of an operation. All others read."""
+"""The response size to reserve, by kind of operation. All other kinds count as reads."""
 
 
 class _Ration(NamedTuple):
-    """A frame of one operation. answer_bytes: what its answer counts until it is made."""
+    """One throttled operation, wrapped in a session frame of its own.
+
+    answer_bytes: the size to reserve for its response until the response is ready.
+    """
 
     frame: wire.SessionRequest
     identifier: int
@@ -36,40 +39,43 @@ class _Ration(NamedTuple):
 
 
 class AnonymousSessionThrottle:
-    """Of one session over one connection."""
+    """A backpressure queue for one anonymous session.
+
+    It releases operations in order as memory for their responses frees up.
+    """
 
     def __init__(self, session: Session, backlog: Backlog) -> None:
         self._session = session
         self._backlog = backlog
         self._next: _Ration | None = None
         self._rest: Iterator[_Ration] = iter(())
-        """Of the frame that is being taken."""
+        """The remaining operations of the current frame."""
         self._waiting: deque[bytes] = deque()
-        """Further frames. Encoded they take least memory."""
+        """The queued frames, kept encoded to save memory."""
         self._waiting_bytes = 0
         self._open: set[int] = set()
 
     @property
     def is_full(self) -> bool:
-        """Whether the client is not to be read."""
+        """Whether the gateway must stop reading from the client."""
         return len(self._waiting) > WAITING_MAX or self._waiting_bytes > WAITING_BYTES_MAX
 
     @property
     def is_empty(self) -> bool:
-        """Whether the session has all that came."""
+        """Whether every received operation has been submitted to the session."""
         return self._next is None and not self._waiting
 
     def close(self) -> None:
-        """The session has ended, and its connection goes on. Answers that are being made count until they are late."""
+        """Release the budget of a session that ends before its connection. Pending reservations stay until they time out."""
         self._backlog.hold(self, 0)
 
     def put(self, frame: wire.SessionRequest) -> None:
-        """A frame has come."""
+        """Enqueue a received frame."""
         self._waiting.append(frame.SerializeToString())
         self._waiting_bytes += len(self._waiting[-1])
 
     def count(self) -> bool:
-        """Events have come or left. Returns whether `go_on` has something to do."""
+        """Update the budget after events were queued or written. Returns whether `go_on` can make progress."""
         for identifier in [each for each in self._open if not self._session.awaits(each)]:
             self._open.discard(identifier)
             self._backlog.hold((self, identifier), 0)
@@ -83,7 +89,7 @@ class AnonymousSessionThrottle:
         return not self._next.answer_bytes or self._backlog.has_room(self._next.answer_bytes)
 
     def go_on(self) -> None:
-        """Submit what there is room for. Raises InvalidRequest, and what `Session.take` raises."""
+        """Submit as many operations as the budget allows. Raises InvalidRequest, and any error from `Session.take`."""
         while self._can_go_on:
             if self._next is None:
                 self._waiting_bytes -= len(self._waiting[0])
@@ -98,7 +104,7 @@ class AnonymousSessionThrottle:
 
 
 def _one_by_one(frame: wire.SessionRequest) -> Iterator[_Ration]:
-    """Raises InvalidRequest."""
+    """Split a frame into frames of one operation each. Raises InvalidRequest."""
     if frame.HasField("open"):
         yield _Ration(wire.SessionRequest(open=frame.open), 0, 0)
     for operation in frame.operations:
@@ -106,7 +112,7 @@ def _one_by_one(frame: wire.SessionRequest) -> Iterator[_Ration]:
         yield _Ration(wire.SessionRequest(operations=[operation]), operation.id, size)
     for run in frame.sends:
         if max(run.first_id, run.first_sequence) > NUMBER_MAX:
-            raise InvalidRequest(f"a run begins at an id or a sequence above {NUMBER_MAX}")
+            raise InvalidRequest(f"first_id and first_sequence must be at most {NUMBER_MAX}")
         for place, payload in enumerate(run.payloads):
             one = wire.SendRun(document=run.document, channel=run.channel, acked_through=run.acked_through, payloads=[payload])
             one.first_id, one.first_sequence = run.first_id + place, run.first_sequence + place

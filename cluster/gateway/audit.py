@@ -1,15 +1,17 @@
-"""The log of who administers a secure cluster, and of who was refused: `cluster.audit`, one line of JSON for each admin call,
-each refusal, each failed proof, and each user for whom a delegate acts.
+"""The audit log of a secure cluster, written to the logger `cluster.audit`.
+
+It has one line of JSON for each admin call, each denial, each failed authentication, and each user for whom a delegate acts.
 
     {"who": "alice@staff", "address": "10.0.0.7", "method": "DeploySpace", "target": "chat", "outcome": "ok"}
     {"who": "shop@acme", "address": "10.0.0.8", "method": "act", "target": "ann@acme", "outcome": "ok"}
     {"who": "bob@acme", "address": "10.0.0.9", "method": "Read", "target": "chat/lobby", "outcome": "PERMISSION_DENIED"}
 
 Invariants
-- No line has a payload or a token. Of a request it has only the names of what the request is about.
-- Strangers cannot fill the disk: so many failed proofs are logged each second, then only counted, and so are refusals.
-- Neither can a dashboard or a delegate: whoever asks again and again how the cluster is has one line for that in ten minutes.
-  So has whoever acts again and again for the same user, or is refused the same again and again.
+- No line contains a payload or a token. A request is described only by the names of its targets.
+- Unauthorized clients cannot fill the disk: failed authentications and denials are rate-limited, and the excess is only
+  counted.
+- Neither can a dashboard or a delegate: repeated status queries, repeated delegation for the same user, and identical denials
+  are each logged once per ten minutes.
 """
 
 from __future__ import annotations
@@ -26,16 +28,16 @@ logger = logging.getLogger("cluster.audit")
 
 FAILED_PROOFS_PER_SECOND: Final = 20
 REFUSALS_PER_SECOND: Final = 5
-"""Of users who are known. Each can cause as many as they like."""
+"""The rate limit for denials of authenticated users, each of whom can cause any number of them."""
 TARGET_CHARACTERS_MAX: Final = 600
 REPEATED: Final = frozenset(
     ("GetStatus", "ListNodes", "ListShards", "ListHalted", "ListDivergences", "ExplainPlacement", "GetCounters")
 )
-"""Calls that ask how the cluster is, and show no contents."""
+"""Status queries, which reveal no document contents."""
 REPEATED_EVERY_S: Final = 600.0
 CALLERS_KEPT_MAX: Final = 10_000
 ACT: Final = "act"
-"""What a delegate does for a user, in place of the name of a method."""
+"""The method name that is logged when a delegate acts for a user."""
 TARGETS: Final = (
     "principal",
     "role",
@@ -63,11 +65,11 @@ TARGETS: Final = (
     "history",
     "check_only",
 )
-"""Fields of requests that say what a call is about, and whether it changes anything."""
+"""The request fields that identify a call's target, or show whether the call changes anything."""
 
 
 def admin_call(who: str, address: str, method: str, request: dict[str, Any], outcome: str) -> None:
-    """One call of AdminService. outcome: `ok`, or the reason of the error."""
+    """Log one AdminService call. `outcome` is `ok` or the reason of the error."""
     if outcome == "ok" and method in REPEATED and not _LOOKS.is_new((who, address, method), time.monotonic()):
         return
     if outcome == PermissionDenied.reason:
@@ -77,55 +79,55 @@ def admin_call(who: str, address: str, method: str, request: dict[str, Any], out
 
 
 def failed_proof(address: str, method: str, cause: str) -> None:
-    """A caller did not prove who it is."""
+    """Log a failed authentication."""
     if _FAILED.admits(time.monotonic()):
         _write("", address, method, "", f"UNAUTHENTICATED {cause}")
 
 
 def acted_for(delegate: str, address: str, user: str) -> None:
-    """A delegate uses documents as somebody else."""
+    """Log that a delegate acts for a user."""
     if _LOOKS.is_new((delegate, address, user), time.monotonic()):
         _write(delegate, address, ACT, user, "ok")
 
 
 def refused_to_act_for(delegate: str, address: str, user: str) -> None:
-    """A delegate wanted to act for somebody for whom it may not."""
+    """Log that a delegate was denied permission to act for a user."""
     if _FAILED.admits(time.monotonic()):
         _write(delegate, address, ACT, user, PermissionDenied.reason)
 
 
 def came_from(who: str, address: str) -> None:
-    """A caller has proven who it is. Refusals come from deeper inside, where nobody knows the address."""
+    """Record an authenticated caller's address, for denials that arise in layers where the address is unknown."""
     if len(_ADDRESSES) >= CALLERS_KEPT_MAX:
         _ADDRESSES.clear()
     _ADDRESSES[who] = address
 
 
 def refused(who: str, method: str, target: str) -> None:
-    """Somebody may not use something. The line has the address from which this user came last."""
+    """Log a denial, with the user's most recent address."""
     _write_refusal(who, _ADDRESSES.get(who, ""), method, target[:TARGET_CHARACTERS_MAX], PermissionDenied.reason)
 
 
 def refused_peer(name: str, address: str, reason: str) -> None:
-    """Somebody wanted to connect as a node, and did not prove to be it. name: as it was said."""
+    """Log a peer that failed to authenticate as a node. `name` is the name that it claimed."""
     if _FAILED.admits(time.monotonic()):
         _write("", address, "Connect", name[:TARGET_CHARACTERS_MAX], reason)
 
 
 def refused_site(address: str, site: str) -> None:
-    """A page of another site, or one that came by a foreign name, wanted to use the cluster."""
+    """Log a request that was rejected for its origin or host name."""
     if _FAILED.admits(time.monotonic()):
         _write("", address, "HTTP", site[:TARGET_CHARACTERS_MAX], f"{PermissionDenied.reason} site")
 
 
 class Looks:
-    """Who has done lately what is logged once in a while."""
+    """A cache of recently logged audit events, used to suppress repeats for `REPEATED_EVERY_S`."""
 
     def __init__(self) -> None:
         self._until_s: dict[tuple[str, str, str], float] = {}
 
     def is_new(self, caller: tuple[str, str, str], now_s: float) -> bool:
-        """Whether this needs a line. caller: with the address, and the method or the user for whom it acts."""
+        """Whether an event must be logged. `caller` is the principal, its address, and the method or the delegated user."""
         if self._until_s.get(caller, 0.0) > now_s:
             return False
         if len(self._until_s) >= CALLERS_KEPT_MAX:
@@ -134,18 +136,22 @@ class Looks:
         return True
 
     def forget(self, caller: tuple[str, str, str]) -> None:
-        """What was new had no line."""
+        """Forget an event that was new but was not logged."""
         self._until_s.pop(caller, None)
 
 
 _LOOKS: Final = Looks()
 _REFUSALS_SEEN: Final = Looks()
 _ADDRESSES: Final[dict[str, str]] = {}
-"""From where each user came last."""
+"""The most recent address of each user."""
 
 
 class Budget:
-    """So many lines each second. The first line of a later second says how many were left out. what: they are about."""
+    """A per-second rate limit on audit lines. The first line of a later second reports how many were suppressed.
+
+    most: the number of lines allowed per second.
+    what: the kind of line, as named in that report.
+    """
 
     def __init__(self, most: int = FAILED_PROOFS_PER_SECOND, what: str = "failed proofs") -> None:
         self._most = most
@@ -166,11 +172,11 @@ class Budget:
 
 _FAILED: Final = Budget()
 _REFUSED: Final = Budget(REFUSALS_PER_SECOND, "refusals")
-"""Of its own, so that no user can hide failed proofs."""
+"""A separate budget, so that a user cannot hide failed authentications by causing denials."""
 
 
 def target_of(request: dict[str, Any]) -> str:
-    """What a call is about."""
+    """Describe the target of an admin call."""
     named = []
     for field in TARGETS:
         value = request.get(field)
@@ -196,7 +202,7 @@ def _write_refusal(who: str, address: str, method: str, target: str, outcome: st
     if _REFUSED.admits(now_s):
         _write(who, address, method, target, outcome)
     else:
-        _REFUSALS_SEEN.forget(refusal)  # so that it has a line when it comes again
+        _REFUSALS_SEEN.forget(refusal)  # so that its next occurrence is logged
 
 
 def _write(who: str, address: str, method: str, target: str, outcome: str) -> None:

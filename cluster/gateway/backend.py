@@ -1,7 +1,7 @@
-"""The interface between the gateway and its node. Tests and the development server have backends of their own.
+"""The interface between the gateway and its node. Tests and the development server have their own implementations.
 
-A stream carries the operations of one client connection. Its replies and deltas are delivered in order, in batches, in the
-event loop's thread. A delta that contains position p comes before the answer at p, or in the same batch.
+A stream carries the operations of one client connection. Its replies and deltas are delivered in order, in batches, on the
+event loop's thread. A delta that includes position p is delivered before the reply at p, or in the same batch.
 """
 
 from __future__ import annotations
@@ -12,42 +12,42 @@ from typing import Any, Protocol
 from cluster.session.operations import Delta, Operation, Reply
 
 Deliver = Callable[[list[Reply | Delta]], None]
-"""Called with everything that one pump turn produced for one stream. Must not block or await."""
+"""Called with everything that one turn of the node core produced for one stream. It must not block or await."""
 
 
 Follow = Callable[[Mapping[int, str]], None]
-"""Takes the `traceparent` of operations that are submitted next, by their ids."""
+"""Receives the `traceparent` of the next submitted operations, by operation ID."""
 
 
 class Stream(Protocol):
-    """The operations and watches of one client connection."""
+    """The channel through which the gateway submits one client connection's operations and watches to the node."""
 
     @property
     def follow(self) -> Follow | None:
-        """Has the node go on with the traces of callers. None if it exports no traces. Constant."""
+        """The callback that propagates callers' traces to the node, or None if the node exports no traces. Never changes."""
         ...
 
     def submit(self, operations: list[Operation]) -> None:
-        """Route and run operations. Each gets exactly one reply through `deliver`, in order for each (session, document).
+        """Route and execute operations. Each gets exactly one reply through `deliver`, in order per (session, document).
 
-        Never raises for a bad operation: its reply has a failure. The gateway has checked names, sizes and the principal; the
-        leader checks payloads against the schema.
+        An invalid operation gets a reply with a failure, and never raises. The gateway has already validated names, sizes and
+        the principal; the leader validates payloads against the schema.
 
-        A watch that is open can be opened again, at another position of its document. It stays the same connection for the
-        document. Nothing that was sent for it before is delivered any more.
+        An open watch can be reopened at another position of its document, which still sees the same connection. Events that
+        were pending for the watch are discarded.
         """
         ...
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        """Submit an operation that concerns all documents in one of the backend's `parts`."""
+        """Submit an operation that addresses all documents in one of the backend's shards (`Backend.parts`)."""
         ...
 
     def grant(self, watch: int, credit_bytes: int) -> None:
-        """Give a watch more credit (bytes)."""
+        """Grant a watch more flow-control credit."""
         ...
 
     def connection(self, principal: str, watch: int) -> str:
-        """The name that a watch of this stream has in its document: see `cluster.documents.declaration.presence`."""
+        """The connection ID by which a document knows a watch of this stream (`cluster.documents.declaration.presence`)."""
         ...
 
     def close(self) -> None:
@@ -56,24 +56,26 @@ class Stream(Protocol):
 
 
 class Backend(Protocol):
-    """The node behind the gateway."""
+    """The interface through which the gateway uses its node."""
 
     def open(self, deliver: Deliver, principal: str = "") -> Stream:
-        """A new stream. principal: whose it is; empty if it has operations of many. May raise Overloaded."""
+        """Open a stream for a principal, or for many principals if `principal` is empty. May raise Overloaded."""
         ...
 
     @property
     def parts(self) -> Sequence[int]:
-        """The parts into which documents are split. All asks of a space are found by asking each part. They may change."""
+        """The current shards. Finding all asks of a space requires a query to each of them."""
         ...
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
-        """Run a method of AdminService for an authenticated principal. Request and response are dictionaries in the shape of
-        admin.proto. node: the node that is to answer, if the caller has named one. Raises ClusterError.
+        """Run an AdminService method for an authenticated principal. Raises ClusterError.
+
+        The request and response are dictionaries shaped like the messages in admin.proto. `node` is the node to which the
+        caller routes the call, if any.
         """
         ...
 
     @property
     def ready(self) -> bool:
-        """Whether new clients should come to this node: for grpc.health.v1."""
+        """Whether this node should receive new clients, as reported by grpc.health.v1."""
         ...

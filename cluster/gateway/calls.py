@@ -1,4 +1,4 @@
-"""What all gRPC handlers share: decoding of requests, the caller's identity, and errors as statuses."""
+"""Helpers for all gRPC handlers: request decoding, authentication, and conversion of errors to statuses."""
 
 from __future__ import annotations
 
@@ -26,33 +26,36 @@ RequestT = TypeVar("RequestT", bound=Message)
 
 
 class Identity(Protocol):
-    """Finds out who calls: `identity.InsecureHeader` in a plain cluster, `token_identity.TokenIdentity` in a secure one."""
+    """The interface for authenticating callers.
+
+    A plain cluster uses `identity.InsecureHeader`, and a secure cluster uses `token_identity.TokenIdentity`.
+    """
 
     def authenticate(self, peer: str, metadata: Any) -> Caller:
-        """The caller. Raises Unauthenticated, and Unavailable if that is not known at the moment."""
+        """Return the caller. Raises Unauthenticated, or Unavailable if the credentials cannot be verified right now."""
         ...
 
 
 def decoded(message: type[RequestT], data: bytes) -> RequestT:
-    """The message in these bytes. Raises InvalidRequest."""
+    """Decode a protobuf message. Raises InvalidRequest."""
     try:
         return message.FromString(data)
     except DecodeError:
-        raise InvalidRequest(f"these {len(data)} bytes are not a {message.DESCRIPTOR.full_name}") from None
+        raise InvalidRequest(f"cannot decode {len(data)} bytes as {message.DESCRIPTOR.full_name}") from None
 
 
 def caller_of(identity: Identity, call: Call) -> Caller:
-    """Raises what `Identity.authenticate` raises."""
+    """Authenticate the caller of a call. Propagates errors from `Identity.authenticate`."""
     return identity.authenticate(call.peer(), call.metadata)
 
 
 def has_account(identity: Identity, caller: Caller) -> bool:
-    """Whether a caller is somebody, and not `anyone`."""
+    """Whether the caller is a specific user rather than the anonymous principal `anyone`."""
     return not (isinstance(identity, TokenIdentity) and identity.is_anyone(caller.principal))
 
 
 def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> UnauthenticatedCallFailed | None:
-    """What is wrong with the proof of a caller; None if it has an account."""
+    """Return the authentication error for these headers, or None if the caller has an account."""
     try:
         if isinstance(identity, TokenIdentity):
             identity.check_account(peer, metadata)
@@ -65,8 +68,9 @@ def doubt_of(identity: Identity, peer: str, metadata: Metadata) -> Unauthenticat
 
 @contextlib.asynccontextmanager
 async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamToken | None]:
-    """Serve a stream for as long as its token counts, which the client may renew. Raises why it does not any more. In a plain
-    cluster there is no token.
+    """Serve a stream while its token is valid, and raise the cause once it is not. The client may renew the token.
+
+    Yields None in a plain cluster, which has no tokens.
     """
     if not isinstance(identity, TokenIdentity):
         yield None
@@ -90,8 +94,9 @@ async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamTo
 
 
 def single(name: str, respond: Callable[[bytes, Call], Awaitable[None]], direct: Direct | None = None) -> Single:
-    """A method with one request. An error that `respond` raises ends the call. It gets bytes, so that what strangers send is
-    not decoded.
+    """Build a method that takes one request. An exception from `respond` ends the call with the corresponding status.
+
+    `respond` receives raw bytes, so that requests from unauthenticated clients are never decoded.
     """
 
     async def handle(data: bytes, call: Call) -> None:
@@ -104,7 +109,7 @@ def single(name: str, respond: Callable[[bytes, Call], Awaitable[None]], direct:
 
 
 def conversation(name: str, request_type: type[Message], converse: Callable[[Call], Awaitable[None]]) -> Conversation:
-    """The same with messages in both directions. For invalid bytes `Call.read` raises InvalidRequest."""
+    """Build a bidirectional streaming method, like `single`. `Call.read` raises InvalidRequest for an undecodable message."""
 
     async def handle(call: Call) -> None:
         try:
@@ -116,7 +121,7 @@ def conversation(name: str, request_type: type[Message], converse: Callable[[Cal
 
 
 async def partner_of(identity: Identity, call: Call) -> Caller:
-    """`caller_of` for a conversation."""
+    """Like `caller_of`, for a bidirectional streaming call."""
     try:
         return caller_of(identity, call)
     except ClusterError:
@@ -125,8 +130,9 @@ async def partner_of(identity: Identity, call: Call) -> Caller:
 
 
 async def hear_first_message(call: Call) -> None:
-    """Wait for what a client sends first, before its stream is refused. If the stream ended while gRPC's client still wrote
-    that, the client would not know why.
+    """Wait for the client's first message before rejecting its stream.
+
+    A gRPC client that is still writing when the stream ends would not see the status.
     """
     with contextlib.suppress(TimeoutError, InvalidRequest):
         async with asyncio.timeout(FIRST_MESSAGE_S):
@@ -134,7 +140,7 @@ async def hear_first_message(call: Call) -> None:
 
 
 def end(call: Call, error: Exception, what: str) -> None:
-    """End the call with the error's status. An unexpected exception is logged, and the client gets only its id."""
+    """End a call with the error's status. An unexpected exception is logged, and the client gets only an error ID."""
     if isinstance(error, Unauthenticated) and (cause := error.details.get("cause")):
         audit.failed_proof(host_of(call.peer()), what, cause)
     if isinstance(error, FailedCall):
@@ -147,5 +153,5 @@ def end(call: Call, error: Exception, what: str) -> None:
 
 
 def serialize(message: Message) -> bytes:
-    """A message as bytes."""
+    """Encode a protobuf message."""
     return message.SerializeToString()

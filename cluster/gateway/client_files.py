@@ -1,12 +1,12 @@
-"""Serves the client for browsers: `/-/moot.js`, which pages import, and its types.
+"""Serves the browser client: `/-/moot.js`, which pages import, and its type declarations.
 
-It is one minified file, because a page waits for it. What few pages need is in files beside it, which are loaded when they are
-used: `/-/login.js`, `/-/files.js`, `/-/offline.js`. `make client` builds them from the modules in `static/moot`. The browser's
-debugger shows those, so they are served too, with the maps that lead from one to the other.
+The client is one minified file, because it blocks page load. Features that few pages need are separate files, loaded on demand:
+`/-/login.js`, `/-/files.js` and `/-/offline.js`. `make client` builds them from the modules in `static/moot`. Those modules and
+their source maps are served too, for the browser's debugger.
 
-Browsers ask each time whether there is a new version. A page that names the one that it wants (`?v=`) saves that.
+Browsers revalidate the files on every load, unless the page pins a version with `?v=`.
 
-They also ask every site for an icon, and are told that there is none: an error would stand in the console of every author.
+Browsers also request a favicon from every site. They get an empty response, because an error would show in the console.
 """
 
 from __future__ import annotations
@@ -26,12 +26,15 @@ from cluster.http2.asgi import send_whole
 PREFIX: Final = "/-/"
 ICON: Final = "/favicon.ico"
 WORKER: Final = "/-/service_worker.js"
-"""Keeps pages for when there is no network. It is in another folder than they, so browsers want to know whether it may."""
+"""The service worker that caches pages for offline use. Its scope is wider than its directory, which needs a header."""
 _TAG_BYTES: Final = 8
 
 
 class ClientFiles:
-    """An ASGI application before another one, which gets all other requests. Pages of listed sites may load the client too."""
+    """ASGI middleware that serves the browser client's files and passes all other requests on.
+
+    Pages from allowed origins may also load the files.
+    """
 
     def __init__(self, app: App, site: Site, others: Callable[[], Container[str]] = tuple) -> None:
         self._app = app
@@ -73,7 +76,7 @@ class ClientFiles:
 
 
 def shared_with(given: Mapping[bytes, bytes], site: Site, others: Container[str]) -> Headers | None:
-    """The headers with which a page may read what is no secret. None for a page of a site that is not listed."""
+    """Return the CORS headers for a public resource, or None if the request comes from an origin that is not allowed."""
     if given.get(b"sec-fetch-site", b"none") in (b"none", b"same-origin"):
         return []
     origin = given.get(b"origin", b"")
@@ -84,7 +87,7 @@ def shared_with(given: Mapping[bytes, bytes], site: Site, others: Container[str]
 
 @cache
 def files() -> dict[str, bytes]:
-    """What is served, by path."""
+    """The served files, by URL path."""
     folder = resources.files("cluster.gateway") / "static"
     modules = folder / "moot"
     found = {f"{PREFIX}moot/{module.name}": module.read_bytes() for module in modules.iterdir()}
@@ -98,6 +101,6 @@ def files() -> dict[str, bytes]:
 
 @cache
 def _sent(path: str, packed: bool) -> tuple[bytes, str]:
-    """The body of an answer, and the version of the file: a hash of its content."""
+    """Return a file's response body and its version, which is a content hash."""
     content = files()[path]
     return gzip.compress(content, mtime=0) if packed else content, blake2b(content, digest_size=_TAG_BYTES).hexdigest()

@@ -1,8 +1,9 @@
-"""Converts messages of the public protocol to operations, and the replies of single calls to messages. For the way back
-of sessions and watches see `events.py`.
+"""Converts messages of the public protocol to operations, and the replies of unary calls to messages.
 
-Names, sizes and numbers are checked here. The JSON of payloads is not: the shard's leader checks it against the schema, so that
-one place decides what a document accepts.
+`events.py` encodes the responses of sessions and watches.
+
+Names, sizes and numbers are validated here. The JSON of payloads is not: the shard's leader validates it against the schema, so
+that only one place decides what a document accepts. A function that raises here has had no side effects.
 """
 
 from __future__ import annotations
@@ -32,9 +33,9 @@ from cluster.v1 import documents_pb2 as wire
 
 ASK_CHARACTERS_MAX: Final = 128
 REASON_CHARACTERS_MAX: Final = 1_000
-"""Of the reason why an ask gets no answer."""
+"""The length limit of the reason for refusing an ask."""
 AGGREGATE_CHARACTERS_MAX: Final = 128
-"""Of the name of an aggregate, and of an index."""
+"""The length limit of the name of an aggregate or an index."""
 
 
 _CONSISTENCY: Final[dict[int, int]] = {
@@ -55,7 +56,7 @@ _WRITES: Final = {"create": _CREATE, "send": _SEND, "delete": _DELETE, "answer":
 
 
 class FilePart(msgspec.Struct):
-    """A part of a file that a client uploads; `data` is base64 there. See `Read.upload` in documents.proto."""
+    """One chunk of a file that a client uploads. `data` is base64 on the wire. See `Read.upload` in documents.proto."""
 
     id: Annotated[str, msgspec.Meta(pattern=f"^[0-9a-f]{{{UPLOAD_DIGITS}}}$")]
     size: Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
@@ -68,14 +69,14 @@ _BLOB: Final = re.compile("[0-9a-f]{64}(/[1-9][0-9]{0,5})?", re.ASCII)
 
 
 class ShownBlob(msgspec.Struct):
-    """The payload of the reply to a read of a blob; `data` is base64 there."""
+    """The reply payload for a blob read. `data` is base64 on the wire."""
 
     data: bytes
     media_type: str
 
 
 class ShownFile(msgspec.Struct):
-    """The same for a file that is read in parts."""
+    """The reply payload for a blob that is too large for one reply and must be read in chunks."""
 
     size: int
     media_type: str
@@ -86,14 +87,14 @@ _decode_file: Final = msgspec.json.Decoder(ShownFile).decode
 
 
 class Page(msgspec.Struct):
-    """The payload of a LIST reply: one page of a space."""
+    """The payload of a LIST reply: one page of the documents in a space."""
 
     documents: list[PageEntry]
     next_page_token: str = ""
 
 
 class PageEntry(msgspec.Struct):
-    """One document of a page."""
+    """The key and position of one document in a listing."""
 
     key: str
     epoch: int = 0
@@ -101,7 +102,7 @@ class PageEntry(msgspec.Struct):
 
 
 class Counted(msgspec.Struct):
-    """An aggregate (`cluster.session.operations.Counted`) whose measures stay JSON."""
+    """The result of an aggregate query, like `cluster.session.operations.Counted` but with the measures left as raw JSON."""
 
     complete: bool
     documents: int
@@ -110,7 +111,7 @@ class Counted(msgspec.Struct):
 
 
 class Found(msgspec.Struct):
-    """A page of an index (`cluster.session.operations.Found`) whose rows stay JSON."""
+    """One page of an index query, like `cluster.session.operations.Found` but with the rows left as raw JSON."""
 
     complete: bool
     rows: msgspec.Raw
@@ -119,7 +120,7 @@ class Found(msgspec.Struct):
 
 
 class Fed(msgspec.Struct):
-    """The next changes of a feed (`cluster.core.clients.feeds`), which stay JSON."""
+    """A batch of changes from a feed (`cluster.core.clients.feeds`), left as raw JSON."""
 
     changes: msgspec.Raw
     after: str
@@ -133,9 +134,10 @@ _decode_counted: Final = msgspec.json.Decoder(Counted).decode
 
 
 def session_operation(request: wire.Operation, kind: str, principal: str, session: bytes, payload_bytes_max: int) -> Operation:
-    """An operation of a session frame: create, send, add, answer, read, delete. Raises RejectedError; nothing is affected.
+    """Convert a create, send, add, answer, read or delete from a session frame. Raises RejectedError.
 
-    kind: the set member of the request's oneof. session: the scoped identity of the session.
+    kind: the member of the request's oneof that is set.
+    session: the session ID, scoped to the principal.
     """
     document = request.document
     space = document.space
@@ -176,14 +178,14 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
     acked_through = request.acked_through
     if not acked_through < sequence <= NUMBER_MAX:
         raise InvalidRequest(
-            "a write needs a sequence from 1 and acked_through below it", sequence=sequence, acked_through=acked_through
+            "a write's sequence must be at least 1 and above acked_through", sequence=sequence, acked_through=acked_through
         )
     number = _WRITES[kind]
     return Operation(request.id, number, space, key, principal, channel, payload, session, sequence, acked_through)
 
 
 def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operation]:
-    """The operations of a run of messages. Raises RejectedError for what is wrong with all of them; nothing is affected."""
+    """Expand a `SendRun` into operations. Raises RejectedError for an error that affects the whole run."""
     space = run.document.space
     key = run.document.key
     channel = run.channel
@@ -193,7 +195,7 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
     id, sequence, acked_through = run.first_id, run.first_sequence, run.acked_through
     if not acked_through < sequence <= NUMBER_MAX - len(run.payloads):
         raise InvalidRequest(
-            "a write needs a sequence from 1 and acked_through below it", sequence=sequence, acked_through=acked_through
+            "a write's sequence must be at least 1 and above acked_through", sequence=sequence, acked_through=acked_through
         )
     return [
         Operation(id + place, _SEND, space, key, principal, channel, payload, session, sequence + place, acked_through)
@@ -202,28 +204,31 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
 
 
 def answer_payload(ask: str, value: bytes) -> bytes:
-    """The payload of an answer. Raises InvalidRequest. The shard's leader looks at what `value` spells: it takes an object of
-    just these two members, and text that closes the object early is none.
+    """Build the payload that answers an ask. Raises InvalidRequest.
+
+    `value` is inserted without validation. The shard's leader accepts only an object with exactly these two members, so it
+    rejects a value that closes the object early.
     """
     if not ask or len(ask) > ASK_CHARACTERS_MAX:
-        raise InvalidRequest("an answer names the ask that it answers")
+        raise InvalidRequest("an answer must have a valid ask ID")
     return b'{"ask":%b,"value":%b}' % (msgspec.json.encode(ask), value or b"null")
 
 
 def refusal_payload(ask: str, reason: str) -> bytes:
-    """The payload that ends an ask without an answer. Raises InvalidRequest."""
+    """Build the payload that refuses an ask. Raises InvalidRequest."""
     if not ask or len(ask) > ASK_CHARACTERS_MAX:
-        raise InvalidRequest("a refusal names the ask that it ends")
+        raise InvalidRequest("a refusal must have a valid ask ID")
     if not 1 <= len(reason) <= REASON_CHARACTERS_MAX:
-        raise InvalidRequest(f"the reason why there is no answer has 1 to {REASON_CHARACTERS_MAX} characters")
+        raise InvalidRequest(f"the reason for refusing an ask must have 1 to {REASON_CHARACTERS_MAX} characters")
     return msgspec.json.encode({"ask": ask, "refused": reason})
 
 
 def write_operation(
     kind: Kind, document: wire.Document, channel: str, payload: bytes, idempotency_key: bytes, principal: str, limits: Limits
 ) -> Operation:
-    """A unary create, send, delete or answer, without an id. Without an `idempotency_key` it gets one. Raises RejectedError;
-    nothing is affected.
+    """Build a unary create, send, delete or answer, without an ID. Raises RejectedError.
+
+    If `idempotency_key` is empty, the gateway generates one.
     """
     check_space(document.space)
     check_key(document.key)
@@ -232,13 +237,15 @@ def write_operation(
     if len(payload) > limits.payload_bytes_max:
         raise payload_too_large(payload, limits.payload_bytes_max)
     if len(idempotency_key) > IDEMPOTENCY_KEY_BYTES_MAX:
-        raise TooLarge(f"an idempotency key has at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes", limit="idempotency_key_bytes_max")
+        raise TooLarge(
+            f"an idempotency key must be at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes", limit="idempotency_key_bytes_max"
+        )
     session = key_of_call(principal, idempotency_key)
     return Operation(0, kind.value, document.space, document.key, principal, channel, payload, session)
 
 
 def add_operation(space: str, key: str, tally: str, amount: int, principal: str) -> Operation:
-    """An addition to a tally, without an id. Raises RejectedError; nothing is affected."""
+    """Build an increment of a tally, without an ID. Raises RejectedError."""
     check_space(space)
     check_key(key)
     check_channel(tally)
@@ -253,9 +260,9 @@ def read_operation(
     arguments: bytes = b"",
     blob: str = "",
 ) -> Operation:
-    """A read of the view, or of a blob in it, without an id. Raises RejectedError; nothing is affected.
+    """Build a read of the view or of a blob in it, without an ID. Raises RejectedError.
 
-    at_least: also with ANY: any replica may answer that has reached it. A linearizable read has reached it anyway.
+    at_least: the minimum position. It also applies with ANY consistency. A linearizable read always satisfies it.
     """
     check_space(document.space)
     check_key(document.key)
@@ -264,41 +271,41 @@ def read_operation(
         raise InvalidRequest(f"unknown consistency {consistency}")
     payload = checked_arguments(arguments)
     if blob and not _BLOB.fullmatch(blob):
-        raise InvalidRequest("a blob's hash is SHA-256 in 64 hexadecimal digits, lower case")
+        raise InvalidRequest("a blob hash must be a SHA-256 digest in 64 lower-case hexadecimal digits")
     operation = Operation(0, _READ, document.space, document.key, principal, blob, payload, consistency=level)
     if at_least is not None:
         operation.epoch, operation.index = checked_position(at_least)
         if level == Consistency.ANY:
             operation.consistency = Consistency.AT_LEAST.value
     elif level == Consistency.AT_LEAST:
-        raise InvalidRequest("a read with CONSISTENCY_AT_LEAST needs the position to reach")
+        raise InvalidRequest("a read with CONSISTENCY_AT_LEAST must specify the position `at_least`")
     return operation
 
 
 def upload_operation(space: str, key: str, part: bytes, principal: str) -> Operation:
-    """A part of a file for a document, as `Read.upload` has it. Raises InvalidRequest."""
+    """Build an upload operation from the file chunk in `Read.upload`. Raises InvalidRequest."""
     try:
         given = _decode_part(part)
     except UNDECODABLE as error:
-        raise InvalidRequest(f"that is no part of a file: {error}") from None
+        raise InvalidRequest(f"invalid upload chunk: {error}") from None
     operation = Operation(0, Kind.UPLOAD.value, space, key, principal, given.id, given.data)
     operation.size, operation.offset = given.size, given.offset
     return operation
 
 
 def shown_blob(payload: bytes) -> ShownBlob | ShownFile:
-    """The reply to a read of a blob."""
+    """Decode the reply to a blob read."""
     try:
         return _decode_blob(payload)
-    except msgspec.ValidationError:  # it has no bytes
+    except msgspec.ValidationError:  # the reply has no `data`
         return _decode_file(payload)
 
 
 def blob_of(payload: bytes) -> tuple[bytes, str]:
-    """The bytes and the media type in the reply to a read of a blob. Raises TooLarge for a file that is read in parts."""
+    """Decode the data and media type from the reply to a blob read. Raises TooLarge if the file must be read in chunks."""
     shown = shown_blob(payload)
     if isinstance(shown, ShownFile):
-        raise TooLarge(f"the file has {shown.size} bytes: read it in parts, HASH/1 and so on", limit="blob_bytes_max")
+        raise TooLarge(f"the file has {shown.size} bytes: read it in chunks (HASH/1, HASH/2, ...)", limit="blob_bytes_max")
     return shown.data, shown.media_type
 
 
@@ -313,12 +320,12 @@ def watch_operation(
     presence: bytes = b"",
     query: str = "",
 ) -> Operation:
-    """A watch, without an id. Raises RejectedError; nothing is affected."""
+    """Build a watch operation, without an ID. Raises RejectedError."""
     check_space(document.space)
     if not query:
         check_key(document.key)
     elif document.key:
-        raise InvalidRequest("an aggregate is over all documents of a space: name no key")
+        raise InvalidRequest("cannot watch an aggregate with a document key: omit the key")
     credit = min(credit_bytes or limits.watch_credit_bytes, limits.watch_credit_bytes_max)
     operation = Operation(0, _WATCH, document.space, document.key, principal, credit=credit)
     operation.arguments = checked_arguments(arguments)
@@ -333,15 +340,15 @@ def watch_operation(
 
 
 def _checked_query(query: str) -> str:
-    """The name of an aggregate, or of an index with its aggregate. Raises InvalidRequest."""
+    """Validate the name of an aggregate, or of an index in the form `Aggregate.index`. Raises InvalidRequest."""
     parts = query.split(".") if len(query) <= 2 * AGGREGATE_CHARACTERS_MAX else []
     if not 1 <= len(parts) <= 2 or not all(map(str.isidentifier, parts)):
-        raise InvalidRequest(f"an aggregate is named Market, and its index Market.listed, not {query[:64]!r}")
+        raise InvalidRequest(f"invalid query {query[:64]!r}: expected an aggregate (Market) or an index (Market.listed)")
     return query
 
 
 def arguments_operation(request: wire.Operation, space: str, key: str, principal: str) -> Operation:
-    """Changes the arguments of a watch of this document. Raises RejectedError; nothing is affected."""
+    """Build an operation that changes the arguments of a watch on this document. Raises RejectedError."""
     wanted = request.arguments
     operation = Operation(request.id, Kind.ARGUMENTS.value, space, key, principal)
     operation.watch = wanted.watch
@@ -350,51 +357,51 @@ def arguments_operation(request: wire.Operation, space: str, key: str, principal
 
 
 def present_operation(request: wire.Operation, space: str, key: str, principal: str) -> Operation:
-    """Shows the other viewers of a watch's document something. Raises RejectedError; nothing is affected."""
+    """Build an operation that changes the presence value of a watch. Raises RejectedError."""
     operation = Operation(request.id, Kind.PRESENT.value, space, key, principal)
     operation.watch, operation.shown = request.present.watch, checked_presence(request.present.value).encode()
     return operation
 
 
 def checked_presence(value: bytes) -> str:
-    """The presence of a connection; the document's code says whether it takes it. Raises TooLarge or InvalidRequest."""
+    """Check the size and encoding of a presence value; the document validates the rest. Raises TooLarge or InvalidRequest."""
     if len(value) > PRESENCE_BYTES_MAX:
-        raise TooLarge(f"a connection shows at most {PRESENCE_BYTES_MAX} bytes", limit="presence_bytes_max")
+        raise TooLarge(f"a presence value must be at most {PRESENCE_BYTES_MAX} bytes", limit="presence_bytes_max")
     try:
         return value.decode()
     except UnicodeDecodeError:
-        raise InvalidRequest("what a connection shows is JSON in UTF-8") from None
+        raise InvalidRequest("a presence value must be JSON encoded as UTF-8") from None
 
 
 def checked_arguments(arguments: bytes) -> bytes:
-    """Arguments of views and windows; the document's code says whether it takes them. Raises TooLarge."""
+    """Check the size of the arguments for views and windows; the document validates the rest. Raises TooLarge."""
     if len(arguments) > ARGUMENTS_BYTES_MAX:
-        raise TooLarge(f"arguments have at most {ARGUMENTS_BYTES_MAX} bytes", limit="arguments_bytes_max")
+        raise TooLarge(f"the arguments must be at most {ARGUMENTS_BYTES_MAX} bytes", limit="arguments_bytes_max")
     return arguments
 
 
 def checked_version(version: int) -> int:
-    """A client's number of its arguments. Raises InvalidRequest."""
+    """Validate the version number of a client's arguments. Raises InvalidRequest."""
     if version > NUMBER_MAX:
-        raise InvalidRequest("a version of arguments is at most 2^53-1")
+        raise InvalidRequest("the arguments version must be at most 2^53-1")
     return version
 
 
 def unwatch_operation(watch: int, space: str, key: str, principal: str) -> Operation:
-    """Ends the watch with this id."""
+    """Build the operation that ends a watch."""
     return Operation(watch, _UNWATCH, space, key, principal)
 
 
 def list_operation(request: wire.ListRequest, principal: str) -> Operation:
-    """A listing, without an id. Raises RejectedError; nothing is affected."""
+    """Build a list operation, without an ID. Raises RejectedError."""
     check_space(request.space)
     if request.key_prefix:
         check_key(request.key_prefix)
     if request.page_size > PAGE_SIZE_MAX:
-        raise TooLarge(f"a page has at most {PAGE_SIZE_MAX} documents", limit="page_size_max")
+        raise TooLarge(f"the page size must be at most {PAGE_SIZE_MAX} documents", limit="page_size_max")
     token = request.page_token.encode()
     if len(token) > PAGE_TOKEN_BYTES_MAX:
-        raise InvalidRequest("this page token was not made here")
+        raise InvalidRequest("invalid page token")
     assert len(request.key_prefix) <= KEY_BYTES_MAX
     operation = Operation(0, Kind.LIST.value, request.space, "", principal)
     operation.prefix, operation.page_token = request.key_prefix, token
@@ -403,17 +410,17 @@ def list_operation(request: wire.ListRequest, principal: str) -> Operation:
 
 
 def aggregate_operation(request: wire.AggregateRequest | wire.FeedRequest, principal: str) -> Operation:
-    """A question for an aggregate, without an id. Raises RejectedError; nothing is affected."""
+    """Build an aggregate query, without an ID. Raises RejectedError."""
     check_space(request.space)
     if len(request.name) > AGGREGATE_CHARACTERS_MAX or not request.name.isidentifier():
-        raise InvalidRequest("an aggregate has the name of its class")
+        raise InvalidRequest("invalid aggregate name: use the name of the aggregate's class")
     operation = Operation(0, Kind.QUERY.value, request.space, "", principal)
     operation.aggregate = request.name
     return operation
 
 
 def aggregate_response(payload: bytes) -> wire.AggregateResponse:
-    """An aggregate, from the JSON of a QUERY reply."""
+    """Convert the JSON of a QUERY reply to an aggregate response."""
     counted = _decode_counted(payload)
     return wire.AggregateResponse(
         value=bytes(counted.value),
@@ -424,37 +431,37 @@ def aggregate_response(payload: bytes) -> wire.AggregateResponse:
 
 
 def feed_operation(request: wire.FeedRequest, principal: str) -> Operation:
-    """A question for the next changes of a feed, without an id. Raises RejectedError; nothing is affected."""
+    """Build a query for the next changes of a feed, without an ID. Raises RejectedError."""
     operation = aggregate_operation(request, principal)
     operation.page = msgspec.json.encode(request.after)
     return operation
 
 
 def feed_response(payload: bytes) -> wire.FeedResponse:
-    """The next changes of a feed, from the JSON of a QUERY reply."""
+    """Convert the JSON of a QUERY reply to a feed response."""
     fed = _decode_fed(payload)
     return wire.FeedResponse(changes=bytes(fed.changes), after=fed.after, more=fed.more)
 
 
 def find_operation(space: str, index: str, page: bytes, principal: str) -> Operation:
-    """A question for a page of an index, without an id. Raises RejectedError; nothing is affected."""
+    """Build a query for a page of an index, without an ID. Raises RejectedError."""
     check_space(space)
     parts = index.split(".") if len(index) <= 2 * AGGREGATE_CHARACTERS_MAX else []
     if len(parts) != 2 or not all(map(str.isidentifier, parts)):
-        raise InvalidRequest(f"an index is named with its aggregate, as in Market.listed, not {index[:64]!r}")
+        raise InvalidRequest(f"invalid index name {index[:64]!r}: expected AGGREGATE.INDEX, as in Market.listed")
     operation = Operation(0, Kind.QUERY.value, space, "", principal)
     operation.aggregate, operation.page = index, page or b"{}"
     return operation
 
 
 def find_response(payload: bytes) -> wire.FindResponse:
-    """A page of an index, from the JSON of a QUERY reply."""
+    """Convert the JSON of a QUERY reply to a page of an index."""
     found = _decode_found(payload)
     return wire.FindResponse(rows=bytes(found.rows), next=found.next, complete=found.complete, left_out=found.left_out)
 
 
 def list_response(space: str, payload: bytes) -> wire.ListResponse:
-    """A page, from the JSON of a LIST reply: {"documents": [{"key", "epoch", "index"}], "next_page_token"}."""
+    """Convert the JSON of a LIST reply, {"documents": [{"key", "epoch", "index"}], "next_page_token"}, to a response."""
     page = _decode_page(payload)
     response = wire.ListResponse(next_page_token=page.next_page_token)
     for entry in page.documents:
@@ -467,14 +474,14 @@ def list_response(space: str, payload: bytes) -> wire.ListResponse:
 
 
 def checked_position(position: wire.Position) -> tuple[int, int]:
-    """(epoch, index). Raises InvalidRequest; nothing is affected."""
+    """Validate a position and return (epoch, index). Raises InvalidRequest."""
     if position.epoch > NUMBER_MAX or position.index > NUMBER_MAX:
-        raise InvalidRequest("a position's epoch and index are at most 2^53-1")
+        raise InvalidRequest("a position's epoch and index must be at most 2^53-1")
     return position.epoch, position.index
 
 
 def payload_too_large(payload: bytes, bytes_max: int) -> TooLarge:
-    return TooLarge(f"the payload has {len(payload)} bytes, at most {bytes_max} are taken", limit="payload_bytes_max")
+    return TooLarge(f"the payload has {len(payload)} bytes, but at most {bytes_max} are allowed", limit="payload_bytes_max")
 
 
 def _at_least(read: wire.Read) -> wire.Position | None:

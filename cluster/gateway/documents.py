@@ -30,8 +30,9 @@ StreamT = TypeVar("StreamT", GrpcSession, SharedStream, Worker)
 
 
 class DocumentService:
-    """The handlers. Open sessions and workers are kept, so that their clients can be sent to another gateway when this one
-    stops.
+    """The gRPC handlers of DocumentService.
+
+    It tracks open sessions and workers, so that it can redirect their clients to another gateway on shutdown.
     """
 
     def __init__(self, entrance: Entrance) -> None:
@@ -41,12 +42,12 @@ class DocumentService:
         self._unary = entrance.unary
         self.sessions: set[GrpcSession] = set()
         self.users: set[SharedUser] = set()
-        """Those whose sessions share streams."""
+        """The users whose sessions are multiplexed on shared streams."""
         self._shared: set[SharedStream] = set()
         self.workers: set[Worker] = set()
 
     def methods(self) -> dict[str, Method]:
-        """By their names."""
+        """The service's handlers, by method name."""
         unary = {
             name: single(name, partial(self._call, method), partial(self._start, name, method))
             for name, method in UNARY.items()
@@ -60,7 +61,7 @@ class DocumentService:
         }
 
     def leave(self, reason: str) -> None:
-        """Send the clients of all sessions and workers to other gateways."""
+        """Redirect the clients of all sessions and workers to other gateways."""
         for session in self.sessions:
             session.leave(reason)
         for stream in self._shared:
@@ -78,7 +79,7 @@ class DocumentService:
         call.answer(method.response(request, reply).SerializeToString())
 
     def _start(self, name: str, method: UnaryMethod, data: bytes, call: Call) -> bool:
-        """The same without a task, for the usual call, which is answered at the first attempt. See `Direct`."""
+        """The fast path of `_call`, which needs no task if the first attempt succeeds. See `Direct`."""
         try:
             caller = caller_of(self._identity, call)
         except ClusterError as error:
@@ -89,7 +90,7 @@ class DocumentService:
             operation = method.operation(request, caller.principal, self._limits)
             caller.check(operation.space)
         except (DecodeError, ClusterError):
-            return False  # the usual handler says what is wrong
+            return False  # the regular handler reports the error
 
         began = asyncio.get_running_loop().time()
         parent = self._unary.traced(call.metadata)
@@ -100,7 +101,7 @@ class DocumentService:
                 return
             try:
                 call.answer(method.response(request, reply).SerializeToString())
-            except Exception as error:  # this runs in a turn of the node, which would end
+            except Exception as error:  # this runs within a turn of the node core, where an exception is fatal
                 end(call, error, name)
 
         async def go_on(first: Reply) -> None:
@@ -113,15 +114,13 @@ class DocumentService:
         return self._unary.start(operation, call.remaining_ms, answered, parent)
 
     async def _work(self, call: Call) -> None:
-        """Hand out asks until the worker ends the stream. Raises ClusterError."""
+        """Lease asks to a worker until it ends the stream. Raises ClusterError."""
         caller = await partner_of(self._identity, call)
         async with while_proven(self._identity, call) as proof:
             await _serve(Worker(self._entrance.backend, caller, call, proof), self.workers)
 
     async def _watch(self, data: bytes, call: Call) -> None:
-        """Watch one document. The credit follows HTTP/2's flow control: that of a delta is granted again when it was
-        written.
-        """
+        """Watch one document. A delta's credit is granted again once it is written, so HTTP/2 flow control sets the pace."""
         caller = caller_of(self._identity, call)
         request = decoded(wire.WatchRequest, data)
         resume = request.resume_after if request.HasField("resume_after") else None
@@ -130,16 +129,16 @@ class DocumentService:
         async with while_proven(self._identity, call), contextlib.aclosing(follow(self._entrance.backend, operation)) as deltas:
             async for delta in deltas:
                 await call.write(watch_response(delta))
-                del delta  # or a whole view would stay until the next change
+                del delta  # otherwise a full view stays in memory until the next change
 
     async def _session(self, call: Call) -> None:
-        """Serve a session until its end. Raises ClusterError."""
+        """Serve a session until it ends. Raises ClusterError."""
         caller = await partner_of(self._identity, call)
         async with while_proven(self._identity, call) as proof:
             await _serve(GrpcSession(self._entrance, caller, call, proof), self.sessions)
 
     async def _share(self, call: Call) -> None:
-        """Serve the sessions of many users over one stream. Its messages say who calls. Raises ClusterError."""
+        """Serve the sessions of many users on one stream, whose messages carry the credentials. Raises ClusterError."""
         await _serve(SharedStream(self._entrance, call, self.users), self._shared)
 
     async def _run(
@@ -165,7 +164,12 @@ async def _serve(stream: StreamT, open_ones: set[StreamT]) -> None:
 
 
 class UnaryMethod(NamedTuple):
-    """A call that is one operation: how its request becomes one (raises ClusterError), and how its reply becomes a response."""
+    """The definition of a unary gRPC method that maps to a single operation.
+
+    request: the type of the request message.
+    operation: converts the request to an operation. Raises ClusterError.
+    response: converts the reply to the response message.
+    """
 
     request: type[Message]
     operation: Callable[[Any, str, Limits], Operation]
@@ -203,7 +207,7 @@ def _read(request: wire.ReadRequest, principal: str, _limits: Limits) -> Operati
 
 def _read_blob(request: wire.ReadBlobRequest, principal: str, _limits: Limits) -> Operation:
     if not request.hash:
-        raise InvalidRequest("the hash of a blob is needed")
+        raise InvalidRequest("the blob hash is required")
     at_least = request.at_least if request.HasField("at_least") else None
     return codec.read_operation(request.document, request.consistency, at_least, principal, request.arguments, request.hash)
 

@@ -1,4 +1,4 @@
-"""What the ways in at one port share: gRPC, WebSockets and HTTP."""
+"""The state that gRPC, WebSockets and HTTP share on one client port."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from cluster.http2.unfinished import Unfinished
 
 
 class Entrance:
-    """Of one port. The arguments are those of `Gateway`."""
+    """The backend, authentication and limits that all protocols on one client port share. `Gateway` describes the arguments."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Entrance:
         self.clock_ms = clock_ms or _unix_time_ms
         self.dependencies = dependencies
         self.backend = FairBackend(discreet(backend, identity), self.limits)
-        """The node as callers get it: each operation passes `fairness`, and in a secure cluster `discretion`."""
+        """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""
         self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())
         self.unfinished = Unfinished()
 

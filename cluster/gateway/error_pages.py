@@ -1,8 +1,8 @@
-"""What people see when a browser opens an address as a page and a node refuses it: the cause, and what they can do.
+"""HTML error pages for browser navigations, which show the cause and what the user can do.
 
-Programs get JSON, see `http_errors`. The page has no scripts and loads nothing, so it is whole wherever it gets through.
+Programs get JSON instead (see `http_errors`). A page has no scripts or external resources, so it always renders completely.
 
-Invariant: whatever a request or a document says stands in it as text.
+Invariant: all text that comes from a request or a document is escaped.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from html import escape
 from typing import Any, Final
 
 MEDIA_TYPE: Final = "text/html"
-"""Browsers say first that they take this when they open a page, and never when a page or a program asks for something."""
+"""Browsers list this type in Accept for a navigation, but not for requests from scripts."""
 CREATE: Final = "create"
-"""The detail of an error of `moot dev`: the address where authors create the document."""
+"""An error detail that `moot dev` sets: the URL at which the author can create the document."""
 _STYLE: Final = """
 :root { color-scheme: light dark; --ground: #f5f4f0; --sheet: #fffefb; --line: #dcd8cd; --ink: #22231f; --quiet: #6b6a62;
   --accent: #1f6f54; --accent-ink: #fff; }
@@ -43,7 +43,7 @@ POLICY: Final = (
     f"default-src 'none'; style-src 'sha256-{b64encode(sha256(_STYLE.encode()).digest()).decode()}'; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 ).encode()
-"""In place of that of documents' pages, which allows no styles inside a page."""
+"""Replaces the Content Security Policy of document pages, which forbids inline styles."""
 _PAGE: Final = """<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -53,38 +53,38 @@ _PAGE: Final = """<!doctype html>
 <main>
 <h1>{title}</h1>
 <p>{told}</p>
-{more}<details{open}><summary>For whoever made this page</summary><p>{status} {reason}: {message}</p><p>{next}</p></details>
+{more}<details{open}><summary>Details for developers</summary><p>{status} {reason}: {message}</p><p>{next}</p></details>
 </main>
 </html>
 """
 _ASK_NAME: Final = """<form><input name="as" value="ann@acme" aria-label="Your name"><button>Open the page</button></form>
 """
 _TOLD: Final[Mapping[int, tuple[str, str]]] = {
-    401: ("You are not logged in", "This page is only for people who are. Ask whoever gave you its address where to log in."),
+    401: ("You are not logged in", "This page requires a login. Ask the person who sent you the link where to log in."),
     402: ("This page is paused", "Its balance is used up. Its owner can add to it."),
-    403: ("You may not open this", "Ask its owner, or open it as somebody else."),
+    403: ("You do not have access to this page", "Ask its owner for access, or log in as a different user."),
     404: (
-        "There is nothing here for you",
-        "The address may be wrong, or the page may not be for you. Look at the address again.",
+        "Page not found",
+        "The address may be wrong, or you may not have access. Check the address.",
     ),
-    409: ("That did not work", "Go back, and look at what the page says now."),
-    429: ("Too many people are here", "Wait a moment, and load the page again."),
-    500: ("This page is broken", "That is no fault of yours. Tell its owner what stands below."),
-    503: ("This page is not ready", "Wait a moment, and load the page again."),
-    504: ("Nobody knows whether that worked", "Go back, and look at the page before you try again."),
+    409: ("That did not work", "Go back and check the current state of the page."),
+    429: ("This page is busy", "Wait a moment and reload the page."),
+    500: ("This page is broken", "This is not your fault. Send the details below to its owner."),
+    503: ("This page is not ready", "Wait a moment and reload the page."),
+    504: ("That may or may not have worked", "Go back and check the page before you try again."),
 }
-_UNNAMED: Final = ("Who are you?", "This cluster believes every name, so that you can try the page as anybody.")
-_OTHERS: Final = ("That did not work", "Go back, or look at the address again.")
+_UNNAMED: Final = ("Who are you?", "This cluster does not authenticate users, so you can try the page under any name.")
+_OTHERS: Final = ("That did not work", "Go back, or check the address.")
 
 
 def error_page(status: int, error: Mapping[str, Any]) -> bytes:
-    """The page for an error. error: as programs get it."""
+    """Render the page for an error. `error` is the object that programs get as JSON."""
     is_unnamed = status == 401 and not error["details"]
     title, told = _UNNAMED if is_unnamed else _TOLD.get(status, _OTHERS)
     details, message = error["details"], error["message"]
     more = _ASK_NAME if is_unnamed else ""
     if "name" in details and message:
-        told = message  # the document says why, in words for people
+        told = message  # the document's own refusal is written for end users
     if page := details.get(CREATE):
         told, more = "There is no such document yet.", f'<p><a href="{escape(page)}">Create it</a></p>\n'
     if error_id := details.get("error_id"):
@@ -93,7 +93,7 @@ def error_page(status: int, error: Mapping[str, Any]) -> bytes:
         title=title,
         told=escape(told),
         more=more,
-        open=" open" if error_id or is_unnamed else "",  # in a plain cluster they are the same people
+        open=" open" if error_id or is_unnamed else "",  # in a plain cluster, the user is the developer
         style=_STYLE,
         status=status,
         reason=escape(error["reason"]),

@@ -1,4 +1,4 @@
-"""Converts replies and deltas to the messages of sessions and watches. `frames.py` does the same for browsers."""
+"""Converts replies and deltas to the protobuf messages of sessions and watches. `frames.py` is the JSON counterpart."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from cluster.session.operations import Delta, Reply
 from cluster.v1 import documents_pb2 as wire
 
 RUN_MIN: Final = 4
-"""Shorter runs of replies save nothing."""
+"""The shortest run of replies for which run encoding saves space."""
 
 
 def encode_events(response: wire.SessionResponse, events: list[Reply | Delta], *, runs: bool) -> None:
-    """Add events to a response. runs: whether the client takes them."""
+    """Append events to a response. `runs` is whether the client supports run-encoded replies."""
     place = 0
     while place < len(events):
         event = events[place]
@@ -31,7 +31,7 @@ def encode_events(response: wire.SessionResponse, events: list[Reply | Delta], *
 
 
 def _run_of(events: list[Reply | Delta], start: int) -> list[Reply]:
-    """The replies from `start` on that follow each other."""
+    """The successful replies from `start` on whose IDs and positions are consecutive."""
     found: list[Reply] = []
     for place in range(start, len(events)):
         event = events[place]
@@ -75,7 +75,7 @@ def encode_event(response: wire.SessionResponse, event: Reply | Delta) -> None:
 
 
 def watch_response(event: Delta) -> wire.WatchResponse:
-    """A delta for a unary watch; one that ends it is a status, not a response."""
+    """Convert a delta for the Watch RPC. A delta with a failure must be sent as a status instead."""
     assert event.failure is None
     response = wire.WatchResponse()
     _fill_change(response, event)

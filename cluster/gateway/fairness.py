@@ -1,12 +1,12 @@
-"""Bounds what each principal uses of a gateway, so that a flood from one leaves the others most of the node.
+"""Per-principal rate and stream limits, so that one principal's flood leaves most of the node to the others.
 
-Everything that a caller has goes over streams of the backend. So this backend stands before the node's own, and counts there.
+All client traffic passes through backend streams, so the limits are enforced by a wrapper around the node's backend.
 
-A principal has paid for its operations until some moment, at so many a second. While that moment is more than a second ahead,
-its further operations are refused. So there is one decision for a batch, however large it is. A batch that is larger than the
-rest of the second is taken whole, and the next one waits longer.
+The rate limiter uses virtual scheduling, as in GCRA: each batch advances the principal's virtual time by its cost at the
+allowed rate. While that time is more than a second ahead of the clock, further operations are rejected. This takes one decision
+per batch of any size. A batch that exceeds the remaining burst is accepted whole, and the next one waits longer.
 
-Invariant: what ends or changes a watch is never refused. A session relies on that, and bounds the number of its watches.
+Invariant: operations that open, change or end a watch are never rate-limited. Sessions rely on this, and limit their watches.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from cluster.session.operations import Delta, Kind, Operation, Reply
 logger = logging.getLogger(__name__)
 
 AHEAD_S: Final = 1.0
-"""How much a principal may send at once: what it may send in so long."""
+"""The burst size, in seconds at the allowed rate."""
 STREAMS_RETRY_MS: Final = 1_000
 KNOWN_MIN: Final = 1_024
-"""Fewer principals are kept without looking whether they still do something."""
+"""Idle principals are not pruned until this many are tracked."""
 LOGGED_EVERY_S: Final = 10.0
 
 _OF_WATCHES: Final = frozenset((Kind.WATCH, Kind.UNWATCH, Kind.ARGUMENTS, Kind.PRESENT))
@@ -39,7 +39,11 @@ _payload = attrgetter("payload")
 
 
 class _Use:
-    """What one principal uses. streams: that are open. operations_until, bytes_until: until when it has paid, by the clock."""
+    """One principal's current usage of a gateway.
+
+    streams: the number of open streams.
+    operations_until, bytes_until: the virtual times of the two rate limiters, which advance with each accepted batch.
+    """
 
     __slots__ = ("bytes_until", "operations_until", "streams")
 
@@ -50,7 +54,10 @@ class _Use:
 
 
 class FairBackend:
-    """`cluster.gateway.backend.Backend`, within the limits of each principal. clock: seconds."""
+    """A `Backend` wrapper that enforces the rate and stream limits of each principal.
+
+    clock: returns the time in seconds.
+    """
 
     def __init__(self, backend: Backend, limits: Limits, clock: Callable[[], float] = time.monotonic) -> None:
         self._backend = backend
@@ -63,18 +70,18 @@ class FairBackend:
         self._logged_s = -LOGGED_EVERY_S
 
     def open(self, deliver: Deliver, principal: str = "") -> Stream:
-        """See `Backend`. Raises Overloaded."""
+        """Open a rate-limited stream. Raises Overloaded if the principal has too many streams."""
         if not principal:
             return _SharedStream(self, self._backend.open(deliver), deliver)
         use = self.use_of(principal)
         if use.streams >= self._streams_max:
             if self._may_log():
                 logger.warning(
-                    "%(principal)s has %(bound)s = %(streams)d streams, and is refused until it closes some",
+                    "%(principal)s has %(bound)s = %(streams)d streams; new streams are rejected until it closes some",
                     log_event("principal_hoards", principal=principal, bound="principal_streams_max", streams=use.streams),
                 )
             raise Overloaded(
-                f"{principal} has {self._streams_max} streams at this node, and gets no more",
+                f"{principal} has reached the limit of {self._streams_max} streams on this node",
                 retry_after_ms=STREAMS_RETRY_MS,
                 bound="principal_streams_max",
                 limit=self._streams_max,
@@ -85,16 +92,16 @@ class FairBackend:
 
     @property
     def parts(self) -> Sequence[int]:
-        """See `Backend`."""
+        """The shards of the wrapped backend."""
         return self._backend.parts
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
-        """See `Backend`. Operators are not limited."""
+        """Forward an admin call. Admin calls are not rate-limited."""
         return await self._backend.admin(method, request, principal, node)
 
     @property
     def ready(self) -> bool:
-        """See `Backend`."""
+        """Whether the wrapped backend is ready."""
         return self._backend.ready
 
     @property
@@ -103,7 +110,7 @@ class FairBackend:
         return Counter({principal: use.streams for principal, use in self._uses.items() if use.streams})
 
     def use_of(self, principal: str) -> _Use:
-        """What a principal uses. Those who have used nothing lately are forgotten when there are many."""
+        """Return a principal's usage record. Idle principals are pruned when the table grows."""
         use = self._uses.get(principal)
         if use is None:
             if len(self._uses) >= self._tidy_at:
@@ -118,7 +125,7 @@ class FairBackend:
         return use
 
     def charge(self, principal: str, use: _Use, operations: int, size: int) -> Overloaded | None:
-        """Charge a principal for a batch. Returns the refusal if it is ahead too far; nothing is charged then."""
+        """Charge a principal for a batch. If the principal is over a limit, charge nothing and return the error."""
         now = self._clock()
         latest = now + AHEAD_S
         if use.operations_until > latest:
@@ -136,15 +143,15 @@ class FairBackend:
         return True
 
     def _over(self, principal: str, what: str, rate: int, over_s: float) -> Overloaded:
-        """The refusal of a principal that may go on after `over_s`."""
+        """Build the error for a throttled principal, which may retry after `over_s`."""
         bound = f"principal_{what}_per_second"
         if self._may_log():
             logger.warning(
-                "%(principal)s sends more than %(bound)s = %(rate)d, and is refused until it sends less",
+                "%(principal)s exceeds %(bound)s = %(rate)d and is being throttled",
                 log_event("principal_throttled", principal=principal, bound=bound, rate=rate),
             )
         return Overloaded(
-            f"{principal} sends more than {rate:,} {what} a second to this node",
+            f"{principal} exceeds the rate limit of {rate:,} {what} per second on this node",
             retry_after_ms=1 + int(1000 * over_s),
             bound=bound,
             limit=rate,
@@ -152,7 +159,7 @@ class FairBackend:
 
 
 class _LimitedStream:
-    """A stream of the node. What it does not refuse is passed on."""
+    """The base class for rate-limited wrappers around a backend stream."""
 
     def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver) -> None:
         self._fair = fair
@@ -164,7 +171,7 @@ class _LimitedStream:
         self.connection = stream.connection
 
     def close(self) -> None:
-        """See `Stream`."""
+        """Close the wrapped stream."""
         self._stream.close()
 
     def _refuse(self, operations: list[Operation], error: Overloaded) -> None:
@@ -174,7 +181,7 @@ class _LimitedStream:
 
 
 class _OwnStream(_LimitedStream):
-    """The stream of one principal."""
+    """A rate-limited backend stream that belongs to one principal."""
 
     def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver, principal: str, use: _Use) -> None:
         super().__init__(fair, stream, deliver)
@@ -182,7 +189,7 @@ class _OwnStream(_LimitedStream):
         self._use = use
 
     def submit(self, operations: list[Operation]) -> None:
-        """See `Stream`."""
+        """Submit a batch. If the principal is over a limit, reject all operations except those on watches."""
         error = self._fair.charge(self._principal, self._use, len(operations), sum(map(len, map(_payload, operations))))
         if error is not None:
             refused = [operation for operation in operations if operation.kind not in _OF_WATCHES]
@@ -193,16 +200,16 @@ class _OwnStream(_LimitedStream):
             self._stream.submit(operations)
 
     def close(self) -> None:
-        """See `Stream`."""
+        """Close the stream and release its slot in the principal's stream limit."""
         super().close()
         self._use.streams -= 1
 
 
 class _SharedStream(_LimitedStream):
-    """The stream of unary calls, where each operation may be somebody else's."""
+    """The rate-limited backend stream for unary calls, on which each operation may belong to a different principal."""
 
     def submit(self, operations: list[Operation]) -> None:
-        """See `Stream`."""
+        """Submit the operations whose principals are within their limits, and reject the others."""
         fair, taken = self._fair, []
         for operation in operations:
             principal = operation.principal

@@ -1,4 +1,4 @@
-"""Follows one document for a client whose connection has flow control of its own: gRPC's `Watch`, and Server-Sent Events."""
+"""Streams one document's deltas over a transport that has its own flow control: gRPC's `Watch`, or Server-Sent Events."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _WATCH_ID: Final = 1
 
 
 async def follow(backend: Backend, operation: Operation) -> AsyncGenerator[Delta]:
-    """The deltas of a watch. Their credit is granted again when the caller has written them and asks for more.
+    """Yield the deltas of a watch. Their credit is granted again when the caller asks for the next ones.
 
     Raises FailedCall when the watch ends.
     """
@@ -41,7 +41,7 @@ async def follow(backend: Backend, operation: Operation) -> AsyncGenerator[Delta
                 if isinstance(event, Delta):
                     yield event
                     written += event.credit_bytes
-                del event  # or a whole view would stay until the next change
+                del event  # otherwise a full view stays in memory until the next change
             if written:
                 stream.grant(_WATCH_ID, written)
     finally:

@@ -1,29 +1,29 @@
-"""The messages of sessions as JSON text, for browsers.
+"""The JSON encoding of session messages, for browsers.
 
-A page has one WebSocket for all documents, at `/-/session` on the port for clients, with the subprotocol `moot.v1`. Its frames:
+A page uses one WebSocket for all documents, at `/-/session` on the client port, with the subprotocol `moot.v1`. The frames are:
 
-    {"open": {"session": "019a..."}, "metadata": {"moot-principal": "ann@acme"}, "operations": [...]}      the first one
+    {"open": {"session": "019a..."}, "metadata": {"moot-principal": "ann@acme"}, "operations": [...]}      the first frame
     {"operations": [{"id": 7, "document": {"space": "chat", "key": "lobby"}, "sequence": 3, "acked_through": 2,
-                     "send": {"channel": "say", "payload": {"text": "tea"}}}]}                             any others
-    {"token": "..."}      a newer token, before the old one expires; `opened` answers when that one does, in `token_expires_ms`
-    {}                    are you there? The answer is {}
+                     "send": {"channel": "say", "payload": {"text": "tea"}}}]}                             later frames
+    {"token": "..."}      renews the token before it expires; the reply is `opened`, with the new `token_expires_ms`
+    {}                    a liveness probe; the reply is {}
     {"opened": {...}}, {"events": [...]}, {"goaway": {...}}                                                from the node
-    {"error": {...}}      why the connection ends, with the close code 4000
+    {"error": {...}}      the reason why the connection ends, followed by close code 4000
 
-`metadata` is what gRPC carries beside the stream: in a secure cluster `authorization`. Without it a page is `anyone`, in
-spaces that are open to everybody. A frame has at most 1,088 KiB, and nothing is compressed. A session has at most 128
-watches. The node pings every 20 seconds, and closes a connection of which it heard nothing since the last ping.
+`metadata` corresponds to gRPC's request metadata; in a secure cluster it carries `authorization`. Without it, a page acts as
+`anyone` in spaces that allow anonymous access. A frame is at most 1,088 KiB and is never compressed. A session has at most 128
+watches. The node pings every 20 seconds, and closes a connection that has been silent since the previous ping.
 
-A client that comes back after a lost connection says so with `"resumes": true` in `open`. The node keeps what it had open for
-five seconds. The client opens the same session again, and its watches under their old ids, with `resume_after`; operations
-always get new ids. Close code 4001 means "I come back", any other one ends everything at once. Somebody else who opens the
-session is refused with PERMISSION_DENIED.
+A client that wants to resume after a lost connection sets `"resumes": true` in `open`. The node then keeps its session for five
+seconds. The client reopens the same session, and reopens its watches under their old IDs with `resume_after`; operations always
+get new IDs. Close code 4001 means that the client will reconnect, and any other code ends the session immediately. Another
+principal that tries to resume the session gets PERMISSION_DENIED.
 
-Names and nesting are those of documents.proto. What has its default may be left out, and unknown members are ignored. Fields of
-the type `bytes` hold JSON, and stand here as that JSON; only the name of a session is hexadecimal. Values of enums are words:
-"no" for `applied`. protobuf's own JSON would wrap every payload in base64, and takes thirty times as long.
+Names and nesting follow documents.proto. Fields with default values may be omitted, and unknown members are ignored. Fields of
+type `bytes` contain JSON, which is embedded directly; only the session ID is hexadecimal. Enum values are words, such as "no"
+for `applied`. Protobuf's own JSON mapping would wrap every payload in base64, and is thirty times slower.
 
-Invariant: text that does not fit raises InvalidRequest, however deep it is nested.
+Invariant: malformed input raises InvalidRequest, however deeply it is nested.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ from cluster.session.operations import Delta, Emitted, Failure, Reply
 from cluster.v1 import documents_pb2 as wire
 
 METADATA: Final = "metadata"
-"""The member beside those of `SessionRequest`: what gRPC carries beside the stream."""
+"""The one member that is not in `SessionRequest`. It corresponds to gRPC's request metadata."""
 SESSION: Final = wire.Open.DESCRIPTOR.fields_by_name["session"]
 RUNS: Final = "sends"
-"""They save space only in protobuf."""
+"""Not supported in JSON, because runs save space only in protobuf."""
 ELEMENTS_MAX: Final = 1024
-"""Of one list in a frame. A frame of short ones would keep the node busy for a second."""
+"""The length limit of a list in a frame. A frame full of tiny elements would block the node for a second."""
 HELLO: Final = b"{}"
-"""Asks whether the other side is there, and answers that."""
+"""The liveness probe, and also its reply."""
 
 _encode = msgspec.json.encode
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
@@ -65,23 +65,23 @@ _scalars: Final = {
 
 
 def decode_request(text: bytes) -> tuple[wire.SessionRequest, dict[str, str]]:
-    """A frame of a client, and its metadata. Raises InvalidRequest, or TooLarge for a list that is too long."""
+    """Decode a client's frame and its metadata. Raises InvalidRequest, or TooLarge if a list is too long."""
     request = wire.SessionRequest()
     try:
         members = _members(text)
         if RUNS in members:
-            raise InvalidRequest("runs of messages are not taken here")
+            raise InvalidRequest("`sends` is not supported over WebSockets: use `operations`")
         metadata = _metadata(members.pop(METADATA, HELLO))
         _fill_members(request, members)
     except RecursionError:
-        raise InvalidRequest("a frame is nested too deep") from None
-    except (msgspec.MsgspecError, ValueError, TypeError) as error:  # ValueError: also what is not UTF-8
-        raise InvalidRequest(f"a frame cannot be read: {error}") from None
+        raise InvalidRequest("the frame is nested too deeply") from None
+    except (msgspec.MsgspecError, ValueError, TypeError) as error:  # ValueError includes invalid UTF-8
+        raise InvalidRequest(f"cannot decode the frame: {error}") from None
     return request, metadata
 
 
 def fill(message: Message, text: bytes | Raw) -> None:
-    """Set the fields of a message from its JSON. Raises what `decode_request` catches."""
+    """Set the fields of a message from JSON. Raises the decoding errors that `decode_request` translates."""
     _fill_members(message, _members(text))
 
 
@@ -90,13 +90,13 @@ def _fill_members(message: Message, members: dict[str, Raw]) -> None:
     for name, text in members.items():
         field = fields.get(name)
         if field is None:
-            continue  # of a newer release
+            continue  # a field from a newer release
         if field.message_type is not None and field.message_type.GetOptions().map_entry:
             getattr(message, name).update(_metadata(text))
         elif field.is_repeated:
             several, elements = getattr(message, name), _elements(text)
             if len(elements) > ELEMENTS_MAX:
-                raise TooLarge(f"a frame carries at most {ELEMENTS_MAX} operations", limit="operations_max")
+                raise TooLarge(f"a frame may contain at most {ELEMENTS_MAX} operations", limit="operations_max")
             for each in elements:
                 if field.message_type is None:
                     several.append(_value(field, each))
@@ -115,7 +115,7 @@ def _value(field: Any, text: Raw) -> Any:
         word = msgspec.json.decode(text, type=str)
         value = field.enum_type.values_by_name.get(_prefix(field.enum_type) + word.upper())
         if value is None:
-            raise ValueError(f"{field.name} is no {word!r}")
+            raise ValueError(f"{word!r} is not a valid value for {field.name}")
         return value.number
     if field.type == FieldDescriptor.TYPE_BYTES:
         return bytes.fromhex(msgspec.json.decode(text, type=str)) if field is SESSION else bytes(text)
@@ -127,7 +127,7 @@ def _prefix(kind: Any) -> str:
 
 
 def encode_message(message: Message) -> bytes:
-    """Any message as JSON. It takes its time: events have `encode_events`."""
+    """Encode any message as JSON. This is slow; use `encode_events` for events."""
     return _encode(_plain(message))
 
 
@@ -154,7 +154,7 @@ def _plain_value(field: Any, value: Any) -> Any:
 
 
 def encode_events(events: Sequence[Reply | Delta]) -> bytes:
-    """The frame for these events. Written by hand, because each viewer of each change gets one."""
+    """Encode a frame of events. It is hand-written for speed, because it runs for every viewer of every change."""
     texts = [_reply(event) if isinstance(event, Reply) else _delta(event) for event in events]
     return b'{"events":[%b]}' % b",".join(texts)
 
@@ -200,7 +200,7 @@ def _position(name: bytes, epoch: int, index: int) -> bytes:
 
 
 def encode_error(failure: Failure) -> bytes:
-    """An error, as replies and deltas carry it."""
+    """Encode an error in the form used in replies and deltas."""
     error = wire.Error()
     fill_error(error, failure)
     return encode_message(error)

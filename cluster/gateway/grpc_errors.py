@@ -1,10 +1,10 @@
-"""Errors over gRPC: the status code of each class of `cluster.errors`, and the two forms in which clients get an error.
+"""Errors over gRPC: the status code for each class in `cluster.errors`, and the two forms in which clients receive an error.
 
-A unary call or a watch ends with a gRPC status. Its details hold a google.rpc.ErrorInfo, then a RetryInfo if the same request
-may be sent again, and a BadRequest if one field is wrong. An operation of a session gets an Error message. Both forms have
+A unary call or a watch ends with a gRPC status. Its details hold a google.rpc.ErrorInfo, a RetryInfo if the request may be
+retried, and a BadRequest if one field is invalid. An operation in a session gets an Error message instead. Both forms carry
 reason, retryable, applied, retry_after_ms and the error's own details.
 
-Invariant: the text of an unexpected exception never reaches a client. The client gets an error id, and the log has the text.
+Invariant: the text of an unexpected exception never reaches a client. The client gets an error ID, and the log has the text.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ logger = logging.getLogger(__name__)
 
 DOMAIN: Final = "moot"
 MESSAGE_BYTES_MAX: Final = 2304
-"""Of the text of a status as it travels: percent-encoded beyond ASCII. The details have a copy."""
+"""The size limit of a status message after percent-encoding. The status details contain a second copy."""
 DETAIL_BYTES_MAX: Final = 1024
 DETAILS_BYTES_MAX: Final = 1400
-"""Of one detail, and of all. With the text they stay below the 8 KiB of headers that clients commonly accept. A client that
-gets more reports RESOURCE_EXHAUSTED in place of the error.
+"""The size limits of one detail and of all details. Together with the message, they stay below the common client limit of 8 KiB
+of headers, above which a client reports RESOURCE_EXHAUSTED instead of the real error.
 """
 JSON_DETAILS: Final = ("arguments", "names")
-"""Of a refusal. Half of their JSON would be of no use."""
+"""Details of a refusal that contain JSON, and are useless if truncated."""
 FIELD_BYTES_MAX: Final = 200
-"""Of what a BadRequest says of its field."""
+"""The size limit of the field name and of the description in a BadRequest."""
 CALLS_RETRY_MS: Final = 100
 DEADLINE: Final = "deadline"
-"""The detail of an error that came because the caller's time was up."""
+"""The detail that marks an error as caused by the caller's deadline."""
 QUOTAS: Final = frozenset(("frame_bytes_max", "watches_max", "watches_per_stream_max"))
-"""Limits of a connection, not of a field of the request."""
+"""Limits that apply to a connection rather than to a field of the request."""
 
 CODES: Final[dict[type[ClusterError], StatusCode]] = {
     errors.ClusterError: StatusCode.INTERNAL,
@@ -145,7 +145,7 @@ _APPLIED: Final[dict[str, wire.Applied.ValueType]] = {
 
 
 class FailedCall(Exception):
-    """Raised to carry a failure of the backend, unchanged, to `calls.end`."""
+    """An exception that carries a backend `Failure` unchanged to the code that ends the call (`calls.end`)."""
 
     def __init__(self, failure: Failure) -> None:
         super().__init__(failure.message)
@@ -153,7 +153,7 @@ class FailedCall(Exception):
 
 
 def internal_failure(error: BaseException, what: str, metadata: Fields = ()) -> Failure:
-    """The failure for an unexpected exception: the log gets all of it, the client only an id. metadata: of the call."""
+    """Log an unexpected exception, and return a failure that reveals only an error ID. `metadata` supplies the trace ID."""
     error_id = secrets.token_hex(8)
     parent = parent_of(traceparent_in(metadata))
     trace = "" if parent is None else trace_id(parent.context)
@@ -166,7 +166,7 @@ def internal_failure(error: BaseException, what: str, metadata: Fields = ()) -> 
 
 
 def code_of(failure: Failure) -> StatusCode:
-    """The gRPC status code. For an unknown reason, of a newer release, it follows from `retryable` and `applied`."""
+    """The gRPC status code of a failure. For a reason from a newer release, it is derived from `retryable` and `applied`."""
     if DEADLINE in failure.details:
         return StatusCode.DEADLINE_EXCEEDED
     if failure.reason == errors.TooLarge.reason and failure.details.get("limit") in QUOTAS:
@@ -192,7 +192,7 @@ def fill_error(error: wire.Error, failure: Failure) -> None:
 
 
 def status_of(failure: Failure) -> Outcome:
-    """How a failed call ends."""
+    """Build the final gRPC status of a failed call."""
     metadata = _fitting(failure.details)
     metadata["retryable"] = "true" if failure.retryable else "false"
     metadata["applied"] = failure.applied
@@ -216,7 +216,10 @@ def status_of(failure: Failure) -> Outcome:
 
 
 class UnauthenticatedCallFailed(CallFailed):
-    """A call whose caller has not proven to have an account. error: what it is told."""
+    """The failure of a gRPC call whose caller is unauthenticated or anonymous.
+
+    error: the error to report to the caller.
+    """
 
     def __init__(self, error: ClusterError) -> None:
         super().__init__(code_of(failure_of(error)), error.message)
@@ -224,7 +227,7 @@ class UnauthenticatedCallFailed(CallFailed):
 
 
 def explained(failed: CallFailed) -> Metadata:
-    """The trailers of a call that the server ended itself. None for one that breaks the rules of gRPC."""
+    """Build the trailing metadata for a call that the transport failed. It is empty for a gRPC protocol violation."""
     error: ClusterError
     if isinstance(failed, UnauthenticatedCallFailed):
         error = failed.error
@@ -242,7 +245,7 @@ def explained(failed: CallFailed) -> Metadata:
 
 
 def _sendable(text: str) -> str:
-    """As much of a text as may travel as the message of a status."""
+    """Truncate a message so that its percent-encoded form fits into a status."""
     spelt = quote(text[:MESSAGE_BYTES_MAX], safe=MESSAGE_SAFE, errors="replace")[:MESSAGE_BYTES_MAX]
     return unquote(re.sub("%.?$", "", spelt), errors="ignore")
 
@@ -252,7 +255,7 @@ def _cut(text: str, bytes_max: int) -> str:
 
 
 def _fitting(details: Mapping[str, str]) -> dict[str, str]:
-    """Details that fit into trailers together. The longest are cut, or left out if they are JSON."""
+    """Shrink details to fit into the trailers. The longest are truncated, or omitted if they are JSON."""
     fitting: dict[str, str] = {}
     room, left = DETAILS_BYTES_MAX, len(details)
     for name, value in sorted(details.items(), key=lambda detail: len(detail[1])):

@@ -1,7 +1,6 @@
-"""What sessions over gRPC share: frames are written to a client that has to read them.
+"""The logic that all gRPC session streams share: writing frames with a timeout.
 
-Invariant: a client that does not read is found out: when it takes nothing of a frame for too long, the stream ends with a typed
-error.
+Invariant: if a client reads no part of a frame for too long, its stream ends with a typed error.
 """
 
 from __future__ import annotations
@@ -18,7 +17,10 @@ from cluster.http2.call import Call
 
 
 class GrpcStream:
-    """One stream. peer: the same for all that shares its connection."""
+    """The base class for gRPC session streams, which detects clients that stop reading.
+
+    peer: the client's address, which is the same for all streams on one connection.
+    """
 
     def __init__(self, limits: Limits, call: Call) -> None:
         self._limits = limits
@@ -27,19 +29,19 @@ class GrpcStream:
         self._ended: asyncio.Future[None] = self._loop.create_future()
         self._alarm: asyncio.TimerHandle
         self._arrived = asyncio.Event()
-        """There is something to write."""
+        """Set when there is something to write."""
         self._drained = asyncio.Event()
-        """Something was written, so there may be room to read on."""
+        """Set after a write, when reading may be able to resume."""
         self._leaving = False
         self.peer: str = call.peer()
 
     def _end(self, error: ClusterError) -> None:
-        """End the stream with this error, soon."""
+        """Schedule the stream to end with this error."""
         if not self._ended.done():
             self._ended.set_exception(error)
 
     def _raise_error_of(self, tasks: Iterable[asyncio.Task[None]]) -> None:
-        """Raise why the stream has to end, if that is an error. tasks: that serve it."""
+        """Raise the error that ended the stream or one of its `tasks`, if any."""
         for future in (self._ended, *tasks):
             if future.done() and not future.cancelled() and (error := future.exception()) is not None:
                 raise error
@@ -52,8 +54,9 @@ class GrpcStream:
             self._alarm.cancel()
 
     def _look(self, frame: Message, unsent: int) -> None:
-        """End the stream if its client has taken nothing since the last look. unsent: what was left of the frame then, 0 at the
-        first look.
+        """End the stream if the client has read nothing since the last check.
+
+        unsent: the unsent bytes of the frame at the last check, or 0 on the first check.
         """
         unsent = unsent or frame.ByteSize()
         left = self._call.unsent_bytes
@@ -64,5 +67,7 @@ class GrpcStream:
 
 
 def nobody_reads() -> Overloaded:
-    """The error of a client that takes nothing."""
-    return Overloaded("the client does not read", retry_after_ms=OVERLOADED_RETRY_MS, limit="write_timeout_ms")
+    """The error for a client that has stopped reading."""
+    return Overloaded(
+        "the client stopped reading from the stream", retry_after_ms=OVERLOADED_RETRY_MS, limit="write_timeout_ms"
+    )

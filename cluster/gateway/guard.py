@@ -1,10 +1,9 @@
-"""Protects the HTTP servers of a node from other web sites, and from large or slow requests.
+"""Protects a node's HTTP servers against cross-site requests, and against oversized or slow requests.
 
-Callers on this machine are not authenticated, so a web site that is open in a browser here must not reach these servers. A
-foreign name that resolves to this machine comes with a foreign Host (DNS rebinding), a foreign page with a foreign Origin, and
-a foreign form cannot send JSON.
+Local callers are not authenticated, so a website that is open in a local browser must not reach these servers. The guard
+detects DNS rebinding by the Host header and cross-site requests by the Origin header. A cross-site form cannot send JSON.
 
-Invariant: the application never sees a refused request, but for one: it tells callers itself what is wrong with their proof.
+Invariant: the application never sees a rejected request, except after failed authentication, which it reports itself.
 """
 
 from __future__ import annotations
@@ -33,19 +32,23 @@ Headers = Sequence[tuple[bytes, bytes]]
 HOSTS: Final = ("127.0.0.1", "localhost", "[::1]")
 DISCARD_BYTES_MAX: Final = 4 * 1024 * 1024
 DISCARD_MS: Final = 1_000
-"""How much, and for how long, is read of a body that was refused."""
+"""How much of a rejected body is read and discarded, and for how long."""
 POLICY: Final = b"content-security-policy"
 CROWDED_RETRY_MS: Final = 1_000
 STRANGER: Final = "moot.stranger"
-"""In the scope of a request: its connection if the caller has no account, else None."""
+"""A key in the ASGI scope: the client's connection if the caller has no account, and otherwise None."""
 _HOST_ALONE: Final = re.compile(rb"[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)+")
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """body_bytes_max, body_timeout_ms: of one request. requests_max: in progress at one time, streams included. json_only:
-    whether a POST without JSON is refused. headers: added to every response. streamed: the end of paths to which a client sends
-    more than that; the application reads such a body itself.
+    """The limits and response headers that a `Guard` enforces for one HTTP server.
+
+    body_bytes_max, body_timeout_ms: the limits on one request body.
+    requests_max: the limit on concurrent requests, including streams.
+    json_only: whether a POST must contain JSON.
+    headers: added to every response.
+    streamed: the suffix of paths that are exempt from the body limits, because the application reads the body itself.
     """
 
     body_bytes_max: int
@@ -57,17 +60,18 @@ class Rules:
 
 
 class Site:
-    """The hosts and origins that belong to a server.
+    """The host names and origins that an HTTP server accepts.
 
-    port: that of the server. names: for a server with TLS, the host names and IP addresses by which clients reach it. Without
-    TLS it is loopback. Host may have any port: there may be a load balancer, a tunnel or a container in between.
+    Host may name any port, because a load balancer, tunnel or container may be in between.
 
-    Origin must be the same, or this server at its own port: a page of another server on this machine is a foreign one. A proxy
-    on this machine may add TLS. With TLS of its own the server only wants one of the names there, because a proxy may send the
-    node's own name as Host, while Origin names the proxy.
+    Origin must match Host, or be this server at its own port; a page from another local server is cross-site. A local proxy may
+    add TLS. If the server has TLS itself, Origin only has to be one of `names`, because a proxy may send the node's name as
+    Host while Origin names the proxy.
 
-    listed: origins of other sites whose pages may use the cluster: "https://app.example". hosts: what counts as loopback, for a
-    server without TLS that listens elsewhere too.
+    port: the server's port.
+    names: with TLS, the host names and IP addresses by which clients reach the server. None means loopback without TLS.
+    listed: other origins whose pages may use the cluster, such as "https://app.example".
+    hosts: the names that count as loopback, for a server without TLS that also listens on other addresses.
     """
 
     def __init__(
@@ -89,29 +93,29 @@ class Site:
         return self._names is not None
 
     def check_host(self, headers: Headers) -> None:
-        """Raises PermissionDenied for a request to another host."""
+        """Raise PermissionDenied if the request is addressed to another host."""
         hosts = [value for name, value in headers if name == b"host"]
         if self._names is None:
             if len(hosts) != 1 or not self._is_local(hosts[0]):
-                raise PermissionDenied(f"this server answers to {' and '.join(self._local)} only")
+                raise PermissionDenied(f"invalid Host header: this server accepts only {' and '.join(self._local)}")
         elif len(hosts) != 1 or _name_in(hosts[0]) not in self._names:
             names = ", ".join(self._names)
-            raise PermissionDenied(f"this server answers to these names only: {names}", names=names)
+            raise PermissionDenied(f"invalid Host header: this server accepts only these names: {names}", names=names)
 
     def check_origin(self, headers: Headers) -> None:
-        """Raises PermissionDenied for a request of another site.
+        """Raise PermissionDenied for a cross-site request.
 
-        Programs are no site: they name no origin, or like senders of CloudEvents a host alone, which no browser does.
+        Non-browser clients pass: they send no Origin or, like CloudEvents senders, a bare host name, which no browser does.
         """
         origins = [value for name, value in headers if name == b"origin" and not _HOST_ALONE.fullmatch(value)]
         if not all(self._is_own(origin, headers) for origin in origins):
-            why = "another site asked: this server answers to itself only"
+            why = "cross-site requests are not allowed"
             raise PermissionDenied(why) if self._names is None else PermissionDenied(why, names=", ".join(self._names))
 
     def is_open_to(self, headers: Headers, nodes: Iterable[str] = ()) -> bool:
-        """Whether a request comes from a page of this cluster or of a listed site, or from a program, which names no origin.
+        """Whether a request comes from a page of this cluster, from an allowed origin, or from a client that sends no Origin.
 
-        nodes: addresses of all nodes. A page whose own node is dead goes on at another one.
+        nodes: the addresses of all nodes. A page whose own node has failed reconnects to another one.
         """
         origins = [value for name, value in headers if name == b"origin"]
         return all(self._is_own(origin, headers) or origin in self._listed or self._is_of(nodes, origin) for origin in origins)
@@ -140,33 +144,34 @@ class Site:
 
 
 def client_of(scope: Scope) -> Client:
-    """The connection of a caller."""
+    """The address and port that identify a caller's connection."""
     host, port = scope.get("client") or NO_ADDRESS
     return host, port
 
 
 def note_refusal(site: Site, scope: Mapping[str, Any]) -> None:
-    """Have an audit line for a request that came by a foreign name or from a foreign site, in a secure cluster."""
+    """In a secure cluster, write an audit line for a request that was rejected for its host or origin."""
     if site.is_secure:
         named = {name: value.decode("latin-1") for name, value in scope["headers"]}
         audit.refused_site((scope.get("client") or ("",))[0], named.get(b"origin") or named.get(b"host", ""))
 
 
 def crowded() -> Overloaded:
-    """The refusal of a request for which there is no room."""
+    """The error for a request that exceeds the budget for incomplete requests."""
     return Overloaded(
-        "too many requests are unfinished here: finish some, or use a token",
+        "too many incomplete requests: complete some of them, or authenticate with a token",
         retry_after_ms=CROWDED_RETRY_MS,
         bound="unfinished_requests",
     )
 
 
 class Guard:
-    """Checks requests before an ASGI application gets them. site: its host and origins. allows: further directives for the
-    policy of a page, by its path.
+    """ASGI middleware that rejects cross-site, oversized and slow requests, and adds security headers to responses.
 
-    has_account: looks at the headers before the body is read, and raises what is wrong with the caller's proof. Callers without
-    an account are counted apart, and have only their part of `unfinished`.
+    site: the accepted hosts and origins.
+    allows: returns additional Content Security Policy directives for a page, given its path.
+    has_account: authenticates the headers before the body is read, and raises if the credentials are invalid. Callers without
+        an account are counted separately, and get only a small quota of `unfinished`.
     """
 
     def __init__(
@@ -186,10 +191,13 @@ class Guard:
         self._has_account = has_account
         self._unfinished = unfinished or Unfinished()
         self._in_progress: dict[bool, set[int]] = {True: set(), False: set()}
-        """Requests of callers with an account, and of others. These count when they are whole: before, they need a place."""
+        """Requests in progress, keyed by whether the caller has an account.
+
+        Anonymous ones count only once they are complete.
+        """
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request. Lifespan events pass; anything else that is not HTTP is closed."""
+        """Handle one request. Lifespan events pass through; other non-HTTP connections are closed."""
         if scope["type"] == "lifespan":
             await self._app(scope, receive, send)
             return
@@ -223,7 +231,7 @@ class Guard:
             await discard_body(receive)
             await self._refuse(scope, send, error)
         except TimeoutError:
-            await self._refuse(scope, send, InvalidRequest("the body did not come in time"))
+            await self._refuse(scope, send, InvalidRequest("timed out waiting for the request body"))
         except ClusterError as error:
             await self._refuse(scope, send, error)
         else:
@@ -232,7 +240,7 @@ class Guard:
             self.leave(scope)
 
     def admits(self, scope: Scope, size: int) -> bool:
-        """Whether a request that has arrived whole breaks no rule. size: of its body."""
+        """Whether a complete request with a body of `size` bytes passes all checks."""
         try:
             self._check(scope)
         except ClusterError:
@@ -240,7 +248,7 @@ class Guard:
         return size <= self._rules.body_bytes_max
 
     def enter(self, scope: Scope, *, has_account: bool) -> bool:
-        """Count a request as in progress, if there is room for it. If so, `leave` must follow."""
+        """Try to count a request as in progress. On success, the caller must call `leave` later."""
         in_progress = self._in_progress[has_account]
         if len(in_progress) >= self._rules.requests_max:
             return False
@@ -248,15 +256,15 @@ class Guard:
         return True
 
     def leave(self, scope: Scope) -> None:
-        """The request is over."""
+        """Stop counting a request as in progress."""
         for in_progress in self._in_progress.values():
             in_progress.discard(id(scope))
 
     def headers(self, path: str, status: int, given: Headers) -> Headers:
-        """What a response has beside the headers of the application, whose own policy counts."""
+        """The headers to add to a response. The application's own Content Security Policy takes precedence."""
         if any(name == POLICY for name, _ in given):
             return [(name, value) for name, value in self._rules.headers if name != POLICY]
-        # A browser takes the headers of a 304 for those of the page that it has.
+        # A browser applies the headers of a 304 response to its cached page.
         if status != 304 and not any(name == b"content-type" and value.startswith(b"text/html") for name, value in given):
             return self._rules.headers
         allowed = self._allows(path)
@@ -264,7 +272,9 @@ class Guard:
 
     def _begin(self, scope: Scope, *, has_account: bool) -> None:
         if not self.enter(scope, has_account=has_account):
-            raise Unavailable(f"{self._rules.requests_max} requests are under way", retry_after_ms=CROWDED_RETRY_MS)
+            raise Unavailable(
+                f"at most {self._rules.requests_max} concurrent requests are allowed", retry_after_ms=CROWDED_RETRY_MS
+            )
 
     def _check(self, scope: Scope) -> None:
         headers: list[tuple[bytes, bytes]] = scope["headers"]
@@ -272,26 +282,26 @@ class Guard:
         self.site.check_origin(headers)
         site = [value for name, value in headers if name == b"sec-fetch-site"]
         if any(value not in (b"same-origin", b"none") for value in site) and not _follows_link(scope["method"], headers):
-            raise PermissionDenied("another site asked: this server answers to itself only")
+            raise PermissionDenied("cross-site requests are not allowed")
         if self._rules.json_only and scope["method"] == "POST":
             kinds = [value.partition(b";")[0].strip().lower() for name, value in headers if name == b"content-type"]
             if kinds != [b"application/json"]:
-                raise InvalidRequest("a body is application/json")
+                raise InvalidRequest("the Content-Type must be application/json")
 
     async def _body(self, scope: Scope, receive: Receive, stranger: Client | None) -> bytes:
         most = self._rules.body_bytes_max
         said = [value for name, value in scope["headers"] if name == b"content-length"]
-        size = int(said[0]) if said and said[0].isdigit() and len(said[0]) < 16 else 0  # the HTTP parser refuses malformed ones
+        size = int(said[0]) if said and said[0].isdigit() and len(said[0]) < 16 else 0  # the parser rejects malformed values
         if size > most:
             raise _too_large(most)
         has_place = self._unfinished.enter(stranger)
-        body = bytearray()  # many small parts would take more memory than their text
+        body = bytearray()  # a list of small chunks would have too much memory overhead
         try:
             while True:
-                # A request that is whole already needs no place, so nobody can keep visitors from pages.
+                # A request that is already complete needs no slot, so exhausting the slots cannot lock visitors out.
                 message = await receive() if has_place else _at_once(receive())
                 if message["type"] == "http.disconnect":
-                    raise InvalidRequest("the request ended before its body did")
+                    raise InvalidRequest("the request body is incomplete")
                 part = message.get("body", b"")
                 if len(body) + len(part) > most:
                     raise _too_large(most)
@@ -321,9 +331,10 @@ class Guard:
 
 
 def _follows_link(method: str, headers: Headers) -> bool:
-    """Whether somebody opens a link in a window of its own. The site with the link cannot see it, and GET only reads.
+    """Whether the request is a top-level GET navigation. It is safe, because it only reads and the linking site cannot see it.
 
-    If the page has a service worker, that asks: then the destination is empty, which other sites cannot send with a link.
+    If the page has a service worker, the worker makes the request. The destination is then `empty`, which another site cannot
+    produce with a link.
     """
     named = {name: value for name, value in headers if name.startswith(b"sec-fetch-")}
     opened = named.get(b"sec-fetch-mode") == b"navigate" and named.get(b"sec-fetch-dest") in (b"document", b"empty")
@@ -331,13 +342,13 @@ def _follows_link(method: str, headers: Headers) -> bool:
 
 
 def _name_in(host: bytes) -> str:
-    """The name or address in a header `host`, without its port."""
+    """The name or address in a Host header, without the port."""
     text = host.decode("latin-1").lower()
     return text[1:].partition("]")[0] if text.startswith("[") else text.partition(":")[0]
 
 
 async def discard_body(receive: Receive) -> None:
-    """Read on for a while. If the connection closed while the client still sends, the client might not read the error."""
+    """Drain part of a rejected body. If the connection closed while the client is sending, the client might miss the error."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(DISCARD_MS / 1000):
             passed = 0
@@ -349,11 +360,11 @@ async def discard_body(receive: Receive) -> None:
 
 
 def _too_large(most: int) -> TooLarge:
-    return TooLarge(f"a body has at most {most} bytes", limit="request_body_bytes_max")
+    return TooLarge(f"the request body must be at most {most} bytes", limit="request_body_bytes_max")
 
 
 def _at_once(receiving: Awaitable[Message]) -> Message:
-    """What has arrived already. Raises Overloaded if one would have to wait."""
+    """Return a message that has already arrived. Raises Overloaded instead of waiting."""
     steps = receiving.__await__()
     try:
         next(steps)
@@ -365,17 +376,17 @@ def _at_once(receiving: Awaitable[Message]) -> Message:
 
 
 class _Unproven:
-    """Gives the application what is wrong with the caller's proof, in place of the body."""
+    """An ASGI `receive` callable that raises the caller's authentication error instead of returning the request body."""
 
     def __init__(self, error: ClusterError) -> None:
         self._errors = [error]
 
     async def __call__(self) -> Message:
-        raise self._errors.pop()  # kept here, it would keep all of this until the next garbage collection
+        raise self._errors.pop()  # popped to break a reference cycle through the traceback
 
 
 class _Replayed:
-    """Gives the application a body that the guard has read."""
+    """An ASGI `receive` callable that replays a request body that the guard has already read."""
 
     def __init__(self, body: bytes, receive: Receive) -> None:
         self._body: bytes | None = body

@@ -15,11 +15,11 @@ from cluster.http2.status import StatusCode
 
 SERVICE: Final = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 WATCH_INTERVAL_MS: Final = 250
-"""How late a health watch may report a change."""
+"""The polling interval of a health watch, which bounds how late it reports a change."""
 
 
 class Health:
-    """The same answer for the whole server ("") and each of its services. Callers need no principal."""
+    """The gRPC health service. It reports one status for the server ("") and all its services, and needs no authentication."""
 
     def __init__(self, backend: Backend, services: tuple[str, ...], places: UnauthenticatedStreamLimiter) -> None:
         self._backend = backend
@@ -32,7 +32,7 @@ class Health:
         self._stopping = True
 
     def methods(self) -> dict[str, Method]:
-        """By their names."""
+        """The service's handlers, by method name."""
         return {"Check": single("Check", self._check), "Watch": single("Watch", self._watch)}
 
     def _status(self, service: str) -> health_pb2.HealthCheckResponse.ServingStatus:

@@ -1,23 +1,23 @@
-"""Documents over HTTP: an ASGI application that converts requests for /SPACE/KEY/PATH to operations.
+"""The HTTP interface to documents: an ASGI application that converts requests for /SPACE/KEY/PATH to operations.
 
-    GET, HEAD                  a read of the document: its @read.http handler, a file of its bundle below /static/, or below
-                               /-blob/ the bytes of a blob by its hash, if the caller's view shows the blob
-    GET /SPACE/KEY/-watch      the view and all changes of it, see `http_watch`
-    POST /SPACE/KEY/-add/TALLY adds one to a tally of the document, or `?by=`
-    GET /SPACE/KEY/-aggregate/NAME   an aggregate over all documents of the space, for their pages; /NAME/INDEX?... finds some
-    POST /SPACE/KEY/-upload    takes a file for the messages of the document, see `http_files`
-    POST /SPACE/KEY/-token     a token for whoever asks, good for this space only. In a plain cluster it is only a name.
-                               With `?if-known` nobody gets an empty answer, and no error that browsers would show
-    OPTIONS                    the handshake of CloudEvents' webhooks
-    POST, PUT, PATCH, DELETE   a message to its @on.http handler; exactly once under an Idempotency-Key
+    GET, HEAD                        a read: the document's @read.http handler, a bundle file under /static/, or a blob by
+                                     its hash under /-blob/, if the caller's view includes the blob
+    GET /SPACE/KEY/-watch            streams the view and its changes; see `http_watch`
+    POST /SPACE/KEY/-add/TALLY       increments a tally by one, or by `?by=`
+    GET /SPACE/KEY/-aggregate/NAME   an aggregate over all documents of the space; /NAME/INDEX?... queries an index
+    POST /SPACE/KEY/-upload          uploads a file for use in messages to the document; see `http_files`
+    POST /SPACE/KEY/-token           issues the caller a token for this space only. In a plain cluster it is just a name.
+                                     With `?if-known`, an unauthenticated caller gets an empty response instead of an error
+    OPTIONS                          the CloudEvents webhook handshake
+    POST, PUT, PATCH, DELETE         a message to an @on.http handler, executed exactly once if it has an Idempotency-Key
 
-The key is one part of the path, percent-encoded. In a plain cluster the header `moot-principal` or `?as=` names the principal;
-handlers see neither, and files that a page loads are requested with the principal of the page. In a secure cluster only the
-header `authorization` counts; whoever has none is `anyone@public` in spaces that are open to all. Everything else of the
-request that a handler may see becomes the payload of an ordinary operation, so any node accepts it and at most one hop brings
-it to the leader.
+The key is one percent-encoded path segment. In a plain cluster, the `moot-principal` header or `?as=` names the principal.
+Handlers see neither, and a page's subresources are requested as the page's principal. In a secure cluster only the
+`authorization` header counts, and a caller without it is `anyone@public` in spaces that allow anonymous access. The parts of
+the request that a handler may see become the payload of an ordinary operation, so any node can accept the request and forward
+it to the leader in one hop.
 
-Invariant: an unknown path and a document that does not admit the principal get the same response.
+Invariant: an unknown path and a document that denies the principal get the same response.
 """
 
 from __future__ import annotations
@@ -83,29 +83,29 @@ from cluster.session.operations import Consistency, Failure, Kind, Operation, Re
 AS: Final = "as"
 """The query parameter that names the principal, for links, which cannot set a header."""
 LOADS_OTHERS: Final = frozenset(("document", "iframe", "script", "style"))
-"""Kinds of files that load further files (Sec-Fetch-Dest). Their own URL must name the principal: browsers send only that URL,
-as the Referer, with the requests for the further files.
+"""The Sec-Fetch-Dest values of resources that load further resources. Their own URL must name the principal, because browsers
+send only that URL, as the Referer, with the further requests.
 """
 BLOB_PATH: Final = f"/{BLOB}/"
 ADD_PATH: Final = f"/{ADD}/"
-"""Below a document: the names of its tallies."""
+"""The path prefix of a document's tallies."""
 ABOUT_PAGES: Final = frozenset(Question.__struct_fields__) - {"where"}
-"""Parameters of a question for a page. All others name fields of the index."""
+"""The paging parameters of an index query. All other parameters name fields of the index."""
 STATIC_PATH: Final = f"/{STATIC}/"
 TOKEN_PATH: Final = f"/{TOKEN}"
-"""Below a document: gives its pages a token for their space."""
+"""The path under a document at which its pages get a token for their space."""
 IF_KNOWN: Final = b"if-known"
-"""The query with which a page asks there whether anybody is known."""
+"""The query string with which a page checks whether its user is authenticated."""
 AMOUNT_DIGITS_MAX: Final = 10
 PATH_BYTES_MAX: Final = 8 * 1024
-"""Of the whole path, percent-encoded."""
+"""The size limit of the whole percent-encoded path."""
 PATHS_KEPT_MAX: Final = 512
-"""How many are remembered, so that each is taken apart only once."""
+"""The size of the cache of parsed paths."""
 REQUESTS_MAX: Final = 1024
 GRPC_PATH: Final = b"/cluster.v1."
 GRPC_WEB: Final = "application/grpc-web"
 WEBHOOK_ORIGIN: Final = "webhook-request-origin"
-"""With this header a sender of CloudEvents asks by OPTIONS whether it may deliver."""
+"""The header with which a CloudEvents sender requests permission to deliver, in an OPTIONS request."""
 CONSENT: Final = [(b"webhook-allowed-origin", b"*"), (b"webhook-allowed-rate", b"*")]
 ALLOWED: Final = "DELETE, GET, HEAD, PATCH, POST, PUT"
 RULES: Final = Rules(
@@ -126,13 +126,13 @@ RULES: Final = Rules(
         (b"x-content-type-options", b"nosniff"),
     ),
 )
-"""Rules of the guard. A page runs only scripts that are files of its own bundle: no inline script, and none of another site."""
+"""The guard's rules. A page may run only script files from its own bundle: no inline scripts, and none from other sites."""
 
 _REFUSED_BEFORE_THE_GATE: Final = frozenset(error.reason for error in (UnknownRoute, DocumentFrozen, InvalidPayload, TooLarge))
-"""Reasons for which a write may be refused before the document's gate was asked."""
+"""The reasons for which a write can be rejected before the document's gate has run."""
 
 _SHOWS_A_DOCUMENT: Final = frozenset(error.reason for error in (UnknownChannel, DocumentFrozen))
-"""Reasons for which an addition may be refused before the gate was asked, and only if there is a document."""
+"""The reasons for which an increment can be rejected before the gate has run, and which reveal that the document exists."""
 
 _CONTROL: Final = re.compile("[\\x00-\\x1f]")
 _READ: Final = Kind.READ.value
@@ -143,11 +143,14 @@ _decode = msgspec.json.decode
 
 
 Steps = Generator[Operation, Any, Answer]
-"""How a request is answered: it yields operations, is sent the `Outcome` of each, and returns the answer."""
+"""A sans-I/O request handler: a generator that yields operations, receives the `Outcome` of each, and returns the response."""
 
 
 class _LargeFile(Exception):
-    """A file that does not fit into an answer. asked: the headers of the request."""
+    """A control-flow exception that signals that a requested file is too large for one response body and must be streamed.
+
+    asked: the request headers.
+    """
 
     def __init__(self, document: DocumentId, hash: str, shown: ShownFile, asked: Mapping[str, str]) -> None:
         super().__init__(hash)
@@ -159,7 +162,7 @@ class _LargeFile(Exception):
 
 
 class HttpEdge:
-    """The ASGI application."""
+    """The ASGI application that serves documents over HTTP, by converting each request to operations."""
 
     def __init__(
         self,
@@ -196,7 +199,7 @@ class HttpEdge:
         await send_whole(send, status, headers, b"" if scope["method"] == "HEAD" else body)
 
     async def _upload(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Take a file. If it is refused, the client may still be sending it."""
+        """Handle an upload. If it is rejected, drain the body, which the client may still be sending."""
         headers = _headers(scope["headers"])
         refused = False
         try:
@@ -210,7 +213,7 @@ class HttpEdge:
         await send_whole(send, *answer)
 
     async def _send_file(self, scope: Scope, file: _LargeFile, send: Send) -> None:
-        """Send a file, or what is wanted of it."""
+        """Stream a file, or the requested range of it."""
         try:
             status, headers, extent = extent_of(file.headers, file.size, file.asked)
             if scope["method"] == "HEAD":
@@ -220,13 +223,14 @@ class HttpEdge:
             await send_whole(send, *answer_to_error(scope, error))
 
     def has_account(self, scope: Scope) -> bool:
-        """Whether the caller has proven who it is. Whoever has no token may use some spaces only. Raises what is wrong with the
-        proof.
+        """Whether the caller is an authenticated user. Raises if the credentials are invalid.
+
+        A caller without a token may use only some spaces.
         """
         try:
             space, query, headers = _split_path(scope["raw_path"])[0], _query(scope["query_string"]), _headers(scope["headers"])
         except ClusterError:
-            return False  # the answer will say what is wrong
+            return False  # the handler reports the error later
         try:
             principal, _ = self._principal(scope, headers, query, space)
         except Unauthenticated as error:
@@ -236,11 +240,15 @@ class HttpEdge:
         return self.knows(principal)
 
     def knows(self, principal: str) -> bool:
-        """Whether this is somebody, and not all who have no token."""
+        """Whether the principal is a specific user rather than the anonymous principal."""
         return not (isinstance(self._identity, TokenIdentity) and self._identity.is_anyone(principal))
 
     async def run(self, steps: Steps, outcome: Outcome | None = None, parent: str = "") -> Answer:
-        """Run the operations of a request. outcome: of its first one, if that was run already. parent: see `UnaryCalls`."""
+        """Run the operations of a request.
+
+        outcome: the result of the first operation, if it has already run.
+        parent: the caller's `traceparent`.
+        """
         try:
             while True:
                 outcome = await self._calls.run(steps.send(outcome), None, parent=parent)
@@ -249,18 +257,18 @@ class HttpEdge:
             return answer
 
     def steps(self, scope: Scope, body: bytes) -> Steps:
-        """Answer a request, but for a watch. Raises what `answer_to_error` takes."""
+        """Handle any request except a watch. Pass exceptions from this generator to `answer_to_error`."""
         method: str = scope["method"]
         raw_path: bytes = scope["raw_path"]
         headers = _headers(scope["headers"])
         accept = headers.get("accept", "")
         asks_to_deliver = method == "OPTIONS" and WEBHOOK_ORIGIN in headers
         if method not in WRITE_METHODS and method not in ("GET", "HEAD") and not asks_to_deliver:
-            raise UnknownRoute(f"no document takes the method {method[:32]}", allow=ALLOWED)
+            raise UnknownRoute(f"documents do not support the HTTP method {method[:32]}", allow=ALLOWED)
         if raw_path.startswith(GRPC_PATH) and headers.get("content-type", "").startswith(GRPC_WEB):
-            raise InvalidRequest("this port takes gRPC, and no gRPC-Web: pages use /-/moot.js, others a proxy that translates")
+            raise InvalidRequest("gRPC-Web is not supported: use /-/moot.js in browsers, or a proxy that translates to gRPC")
         if raw_path == _SESSION:
-            raise InvalidRequest("this path takes WebSockets only: a proxy has to pass on `Upgrade` and `Connection`")
+            raise InvalidRequest("this path accepts only WebSockets: a proxy must forward `Upgrade` and `Connection`")
         query = _query(scope["query_string"])
         space, key, path = _split_path(raw_path)
         if method == "POST" and path == TOKEN_PATH and isinstance(self._identity, TokenIdentity):
@@ -303,11 +311,11 @@ class HttpEdge:
             return in_part((200, _blob_headers(hash, shown.media_type, len(shown.data)), shown.data), asked)
         if method == "POST" and path.startswith(ADD_PATH):
             if _idempotency_key(headers):
-                raise InvalidRequest("an addition is not remembered, so it takes no Idempotency-Key")
+                raise InvalidRequest("tally increments are not deduplicated: omit the Idempotency-Key")
             return (yield from self._add(add_operation(space, key, path[len(ADD_PATH) :], _amount(query), principal)))
         media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
         request = Request("GET" if method == "HEAD" else method, path, query, _shown(headers), body, media_type)
-        # The document would find the same errors. Found here, they are the same for every document, so they show nothing of it.
+        # The document would report the same errors. Raised here, they reveal nothing about the document.
         payload = payload_of(request)
         operation = Operation(0, _READ, space, key, principal, HTTP_CHANNEL, payload)
         if method in WRITE_METHODS:
@@ -321,20 +329,21 @@ class HttpEdge:
         return in_part(_response(outcome, headers, reads=True), headers if method == "GET" else {})
 
     def _consent(self, asked: Operation, path: str, query: dict[str, str]) -> Steps:
-        """Answer the handshake of CloudEvents' webhooks: whether the document takes a POST there. asked: a read, which asks the
-        gate first. For a method that reads nothing its error tells the methods of the path.
+        """Respond to the CloudEvents webhook handshake with whether the document accepts a POST at this path.
+
+        asked: a read, used because it runs the gate first. For a write method, its error lists the methods of the path.
         """
         asked.payload = payload_of(Request("POST", path, query))
         told: Outcome = yield asked
         if not isinstance(told, Failure):
-            raise UnknownRoute(f"nothing of the document takes POST {path}")
+            raise UnknownRoute(f"the document has no handler for POST {path}")
         methods = told.details.get("allow", "") if told.reason == UnknownRoute.reason else ""
         if "POST" not in methods.split(", "):
             return error_answer((yield from self._visible_failure(told, asked)))
         return 200, [(b"allow", methods.encode()), *CONSENT, (b"cache-control", b"no-store"), (b"content-length", b"0")], b""
 
     def _add(self, operation: Operation) -> Steps:
-        """Add to a tally. Answers with its value."""
+        """Increment a tally and respond with its value."""
         outcome: Outcome = yield operation
         if isinstance(outcome, Failure):
             hidden = outcome.reason in _SHOWS_A_DOCUMENT
@@ -342,8 +351,9 @@ class HttpEdge:
         return _kept_by_nobody(outcome.payload, b"application/json")
 
     async def _watch(self, scope: Scope, receive: Receive, send: Send) -> bool:
-        """Answer with a stream of events. Returns whether the request asks for one. Raises ClusterError or FailedCall before
-        anything was sent.
+        """Serve an event stream, or return False if the request does not ask for one.
+
+        Raises ClusterError or FailedCall, but only before the response has started.
         """
         space, key, path = _split_path(scope["raw_path"])
         is_query = path is not None and path.startswith(AGGREGATE_PATH)
@@ -373,14 +383,14 @@ class HttpEdge:
         return True
 
     def _principal(self, scope: Scope, headers: Mapping[str, str], query: dict[str, str], space: str) -> tuple[str, bool]:
-        """The principal, and whether only the Referer names it: browsers send nothing else for files that a page loads.
+        """Return the principal, and whether it came only from the Referer, as it does for a page's subresources.
 
-        Raises Unauthenticated, or PermissionDenied if the proof is not for this space.
+        Raises Unauthenticated, or PermissionDenied if the token is not valid for this space.
         """
         peer = peer_name(scope.get("client"))
         if isinstance(self._identity, TokenIdentity):
             if AS in query:
-                raise Unauthenticated(f"this cluster is secure: ?{AS}= proves nothing, a token does", cause="header")
+                raise Unauthenticated(f"this cluster is secure: authenticate with a token instead of ?{AS}=", cause="header")
             proof = _proof(headers)
             if not proof and (anyone := self._identity.anyone_in(space, peer)):
                 return anyone, False
@@ -397,47 +407,45 @@ class HttpEdge:
         return self._identity.authenticate(peer, [(PRINCIPAL_METADATA, text) for text in said]).principal, by_referer
 
     def _visible_failure(self, failure: Failure, operation: Operation) -> Generator[Operation, Any, Failure]:
-        """The failure that the caller may see. A principal that the document does not admit learns nothing about the
-        document.
-        """
+        """The failure that the caller may see. A principal that the gate denies learns nothing about the document."""
         if operation.kind == _SEND and failure.reason in _REFUSED_BEFORE_THE_GATE:
-            # A read asks the gate first. For a path that only takes writes, it also tells which methods the path takes.
+            # A read runs the gate first. For a write-only path, it also reports the allowed methods.
             asked = Operation(0, _READ, operation.space, operation.key, operation.principal, HTTP_CHANNEL)
             asked.payload = operation.payload
             said: Outcome = yield asked
             if isinstance(said, Failure) and (said.reason in HIDDEN or failure.reason == UnknownRoute.reason):
                 failure = said
         if failure.details.get("by") == "allow":
-            return failure  # the gate has admitted the caller, who may know that there is a document
+            return failure  # the gate admitted the caller, who may know that the document exists
         if failure.reason in HIDDEN or (failure.reason == UnknownRoute.reason and not failure.details.get("allow")):
             return NOT_FOUND
         return failure
 
 
 def _is_file(method: str, path: str | None) -> bool:
-    """Whether a request may be for a file that is for everybody: the page of a document, or what the page loads."""
+    """Whether a request may be for a public file: a document's page or one of its static assets."""
     return method in ("GET", "HEAD") and (path in (None, "/") or path.startswith(STATIC_PATH))
 
 
 def _for_everybody(space: str, key: str, request: Request) -> Operation:
-    """Asks for a file that is for everybody. Any replica answers, and no document is asked."""
+    """Build the read of a public file. Any replica can serve it, without running a document."""
     asked = Operation(0, _READ, space, key, NOBODY, PAGE_CHANNEL, payload_of(request))
     asked.consistency = Consistency.ANY.value
     return asked
 
 
 def _shown(headers: Mapping[str, str]) -> dict[str, str]:
-    """What a handler may see of the headers."""
+    """The request headers that a handler may see."""
     return {name: value for name, value in headers.items() if name in _SHOWN}
 
 
 def answer_to_error(scope: Scope, error: Exception) -> Answer:
-    """What a caller is told."""
+    """Convert an exception to the error response that the caller may see."""
     if isinstance(error, FailedCall):
         return answer_to(scope["headers"], NOT_FOUND if error.failure.reason in HIDDEN else error.failure)
     if not isinstance(error, ClusterError):
         return answer_to(scope["headers"], internal_failure(error, "an HTTP request", scope["headers"]))
-    # Pages ask for a token to find out whether somebody has to log in.
+    # Pages request a token to check whether the user must log in.
     asks = scope["path"].endswith(TOKEN_PATH)
     if isinstance(error, Unauthenticated) and (cause := error.details.get("cause")) and not (asks and cause == MISSING):
         audit.failed_proof((scope.get("client") or ("",))[0], "HTTP", cause)
@@ -448,26 +456,26 @@ def answer_to_error(scope: Scope, error: Exception) -> Answer:
 
 @lru_cache(PATHS_KEPT_MAX)
 def _split_path(raw_path: bytes) -> tuple[str, str, str | None]:
-    """Space, key and the path behind them; None if not even a slash follows the key.
+    """Split a path into space, key and remainder. The remainder is None if no slash follows the key.
 
     Raises InvalidName, InvalidRequest or TooLarge.
     """
     if len(raw_path) > PATH_BYTES_MAX:
-        raise TooLarge(f"a path has at most {PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
+        raise TooLarge(f"the path must be at most {PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
     quoted = raw_path.split(b"/")[1:]
     try:
         parts = [part.decode() for part in (map(unquote_to_bytes, quoted) if b"%" in raw_path else quoted)]
     except UnicodeDecodeError:
-        raise InvalidRequest("the path is not UTF-8") from None
+        raise InvalidRequest("the path is not valid UTF-8") from None
     if len(parts) < 2:
-        raise InvalidName("a path is /SPACE/KEY/...")
+        raise InvalidName("the path must have the form /SPACE/KEY/...")
     space, key, *rest = parts
     check_space(space)
     check_key(key)
-    if key in RESERVED_IN_NEWER_CODE:  # a document of this name would be made by the mistake alone
-        raise InvalidName(f"{key} stands behind the key of a document: /{space}/KEY/{'/'.join([key, *rest])}")
+    if key in RESERVED_IN_NEWER_CODE:  # otherwise omitting the key would create a document with this name
+        raise InvalidName(f"{key} must follow a document key: /{space}/KEY/{'/'.join([key, *rest])}")
     if any("/" in part or part in (".", "..") or _CONTROL.search(part) for part in rest):
-        raise InvalidRequest("a part of the path has a slash or a control character in it, or is . or ..")
+        raise InvalidRequest("a path segment must not contain a slash or a control character, or be . or ..")
     return space, key, "/" + "/".join(rest) if rest else None
 
 
@@ -477,20 +485,21 @@ def _query(query_string: bytes) -> dict[str, str]:
     try:
         return fields_of(query_string)
     except BadRequest as error:
-        raise InvalidRequest(f"the query: {error.args[0]}") from None
+        raise InvalidRequest(f"invalid query string: {error.args[0]}") from None
 
 
 def _amount(query: Mapping[str, str]) -> int:
-    """How much is added. Raises InvalidRequest."""
+    """Parse the amount of an increment. Raises InvalidRequest."""
     text = query.get("by", "1")
     if not (text.isascii() and text.isdecimal() and len(text) <= AMOUNT_DIGITS_MAX):
-        raise InvalidRequest("?by= is a whole number")
+        raise InvalidRequest("?by= must be a non-negative integer")
     return int(text)
 
 
 def _question(space: str, name: str, query: Mapping[str, str], principal: str) -> Operation:
-    """A question for an aggregate, or for a page of one of its indexes: `Market/listed?closed=false&limit=20`. Parameters that
-    are not about the page are values of fields. Raises InvalidRequest.
+    """Build a query for an aggregate, or for a page of one of its indexes, as in `Market/listed?closed=false&limit=20`.
+
+    Parameters other than the paging parameters filter on fields. Raises InvalidRequest.
     """
     name = name.replace("/", ".")
     if "." not in name:
@@ -503,7 +512,7 @@ def _question(space: str, name: str, query: Mapping[str, str], principal: str) -
 
 
 def _headers(given: list[tuple[bytes, bytes]]) -> dict[str, str]:
-    """Headers by name in lower case. Repeated ones are joined with commas, as HTTP defines it."""
+    """Index headers by lower-case name. Repeated headers are joined with commas, as HTTP specifies."""
     headers: dict[str, str] = {}
     for name, value in given:
         text, known = value.decode("latin-1"), name.decode("latin-1")
@@ -512,12 +521,12 @@ def _headers(given: list[tuple[bytes, bytes]]) -> dict[str, str]:
 
 
 def _proof(headers: Mapping[str, str]) -> list[tuple[str, str]]:
-    """The headers that tell a secure cluster who asks."""
+    """The headers that carry the caller's credentials."""
     return [(name, headers[name]) for name in (TOKEN_METADATA, PRINCIPAL_METADATA) if name in headers]
 
 
 def _principal_of_header(headers: Mapping[str, str]) -> str | None:
-    """The principal in the insecure header. Beyond ASCII, programs such as curl send UTF-8, and `fetch` sends Latin-1."""
+    """The principal in the insecure header. For non-ASCII names, curl and similar programs send UTF-8, and `fetch` Latin-1."""
     named = principals_of(_proof(headers))
     text = str(named[0]) if named else None
     if text is None or text.isascii():
@@ -529,7 +538,7 @@ def _principal_of_header(headers: Mapping[str, str]) -> str | None:
 
 
 def _principals_of_referer(headers: Mapping[str, str]) -> set[str]:
-    """The principal of the page that loads this file, if it is a page of this server. Empty or one element."""
+    """The principal in the Referer, if that is a page of this server. The set has at most one element."""
     origin, slash, rest = headers.get("referer", "").partition(headers.get("host", "/") + "/")
     if origin != "http://" or not slash:
         return set()
@@ -541,22 +550,25 @@ def _principals_of_referer(headers: Mapping[str, str]) -> set[str]:
 
 
 def _idempotency_key(headers: Mapping[str, str]) -> bytes:
-    """The client's key, empty if it sent none. Raises TooLarge."""
+    """The client's idempotency key, or empty if it sent none. Raises TooLarge."""
     key = headers.get("idempotency-key", "").encode("latin-1")
     if len(key) > IDEMPOTENCY_KEY_BYTES_MAX:
-        raise TooLarge(f"an Idempotency-Key has at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes", limit="request_header_bytes_max")
+        raise TooLarge(
+            f"an Idempotency-Key must be at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes", limit="request_header_bytes_max"
+        )
     return key and b"http " + key
 
 
 def _blob_hash(path: str) -> str:
-    """The hash of the blob that a path names, empty if it names none."""
+    """The hash of the blob that a path names, or empty for other paths."""
     first, _, hash = path[1:].partition("/")
     return hash if first == BLOB and is_blob_hash(hash) else ""
 
 
 def _blob_headers(hash: str, media_type: str, size: int) -> Headers:
-    """Browsers show pictures and play sound and films, and save everything else: a script or page would run with the rights of
-    the document's own pages.
+    """The response headers for a blob. Only images, audio and video are shown inline.
+
+    Everything else is a download, because a script or page would run with the privileges of the document's own pages.
     """
     headers = [(b"etag", b'"%b"' % hash.encode()), (b"cache-control", b"private, no-cache")]
     if media_type in PICTURES or media_type in PLAYED:
@@ -568,7 +580,7 @@ def _blob_headers(hash: str, media_type: str, size: int) -> Headers:
 
 
 def _kept_by_nobody(body: bytes, media_type: bytes) -> Answer:
-    """An answer that no cache may keep."""
+    """Build a response that must not be cached."""
     headers = [(b"content-type", media_type), (b"cache-control", b"no-store"), (b"content-length", b"%d" % len(body))]
     return 200, headers, body
 
@@ -580,14 +592,15 @@ def _redirect(raw_path: bytes, query: bytes) -> Answer:
 
 
 def _told_to_page(code: str, *, known: bool) -> tuple[bytes, bytes]:
-    """What scripts of a page find out about it: the code that made it, and whether a proxy has shown who looks at it. A browser
-    gives them this header, and no other one.
+    """Build the header that gives a page its code version, and whether the request carried credentials, as from a proxy.
+
+    Server-Timing is the only response header that a page's own scripts can read.
     """
     return b"server-timing", b'moot;desc="%b"%b' % (code.encode(), b", moot-user" if known else b"")
 
 
 def _response(reply: Reply, asked: Mapping[str, str], *, reads: bool) -> Answer:
-    """The answer of a handler as a response."""
+    """Convert a handler's reply to an HTTP response."""
     plain = _decode(reply.payload)
     status, headers, body = response_of(plain, asked.get("if-none-match", ""), reads=reads)
     lines = [(name.encode(), value.encode("ascii")) for name, value in headers.items()]

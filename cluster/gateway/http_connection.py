@@ -1,6 +1,6 @@
-"""One connection of HTTP/1.1 that has its usual requests answered directly. uvicorn reads and answers all others.
+"""An HTTP/1.1 connection with a fast path for common requests. uvicorn parses and serves all others.
 
-Invariant: one request is under way at a time, so uvicorn and `direct` never write at once, and answers keep their order.
+Invariant: only one request is in progress at a time, so uvicorn and `direct` never interleave, and responses stay in order.
 """
 
 from __future__ import annotations
@@ -22,31 +22,34 @@ from cluster.logs import log_event
 logger = logging.getLogger(__name__)
 
 JOINED_BYTES_MAX: Final = 64 * 1024
-"""A larger body is written apart from its head, so that it is not copied."""
+"""A larger body is written separately from its headers, to avoid a copy."""
 
 
 class DirectConnection(H11Protocol):
-    """direct: is asked before the application."""
+    """An extension of uvicorn's HTTP/1.1 protocol that serves common requests through a fast path, without a task.
+
+    direct: the fast-path handler, which is tried before the application.
+    """
 
     def __init__(self, *given: Any, direct: DirectApp = never, **named: Any) -> None:
         super().__init__(*given, **named)
         self.direct = direct
         self._asked: WholeRequest | None = None
-        """The request that `direct` answers."""
+        """The request that `direct` is serving."""
         self._early = b""
-        """What came meanwhile."""
+        """Pipelined input that arrived meanwhile."""
         self._free_since_s = 0.0
-        """When its last answer was sent."""
+        """When the last fast-path response was sent."""
         self._closes = False
-        """Whether the server stops, and waits for this answer only."""
+        """Whether the server is shutting down, so that the connection closes after this response."""
 
     @property
     def is_free(self) -> bool:
-        """Whether no request is under way."""
+        """Whether no request is in progress."""
         return self._asked is None and (self.cycle is None or self.cycle.response_complete)
 
     def start(self, data: bytes) -> bool:
-        """Have a request answered directly, if it can be. What comes before its answer waits. False: uvicorn is to read it."""
+        """Try the fast path, and buffer further input until it responds. Returns False if uvicorn must parse the data."""
         if self._asked is not None:
             self._early += data
             self.flow.pause_reading()
@@ -73,19 +76,17 @@ class DirectConnection(H11Protocol):
         return False
 
     def answer(self, status: int, headers: Iterable[tuple[bytes, bytes]], body: bytes) -> None:
-        """See `cluster.http2.asgi.Exchange`."""
+        """Send the complete response to the fast-path request."""
         request, self._asked = self._asked, None
-        assert request is not None, "an exchange has one answer"
+        assert request is not None, "an exchange has only one response"
         if self.transport.is_closing():
             return
         lines = [b"HTTP/1.1 %d %b\r\n" % (status, STATUS_PHRASES.get(status, b"")), *[b"%b: %b\r\n" % each for each in headers]]
         if not request.stays_open:
             lines.append(b"Connection: close\r\n")
         head = b"".join(lines)
-        if not head.count(b"\r") == head.count(b"\n") == len(lines):  # code of format 1 can set any header
-            logger.error(
-                "a response was not sent, because one of its headers has several lines", log_event("response_not_sent")
-            )
+        if not head.count(b"\r") == head.count(b"\n") == len(lines):  # code in bundle format 1 can set any header
+            logger.error("cannot send a response: one of its headers contains a line break", log_event("response_not_sent"))
             self.transport.close()
             return
         if len(body) <= JOINED_BYTES_MAX:
@@ -105,22 +106,23 @@ class DirectConnection(H11Protocol):
             try:
                 self.flow.resume_reading()
                 self.data_received(early)
-            except Exception:  # the event loop does the same after a read; but this is a turn of the node, which would end
+            # abort as the event loop would; this runs within a turn of the node core, where an exception is fatal
+            except Exception:
                 logger.exception("an HTTP request failed", log_event("http_request_failed"))
                 self.transport.abort()
 
     def before_much(self, asked: Headers) -> None:
-        """A large answer is about to be written to `transport`. asked: the headers of its request."""
+        """A hook that is called before a large response is written to `transport`. `asked` holds the request headers."""
 
     def go_on(self, rest: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """See `cluster.http2.asgi.Exchange`."""
+        """Run the rest of the handler in a task."""
         task = self.loop.create_task(rest)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
         return task
 
     def timeout_keep_alive_handler(self) -> None:
-        """See H11Protocol. Direct answers leave the timer as it is, which costs less than a new one for each."""
+        """Close an idle connection. Fast-path responses do not reset the timer, which is cheaper, so it may need rearming."""
         idle_s = 0.0 if self._asked is not None else self.loop.time() - self._free_since_s
         if idle_s < self.timeout_keep_alive:
             rest_s = self.timeout_keep_alive - idle_s
@@ -129,7 +131,7 @@ class DirectConnection(H11Protocol):
             super().timeout_keep_alive_handler()
 
     def shutdown(self) -> None:
-        """See H11Protocol."""
+        """Close the connection after the current response."""
         if self._asked is None:
             super().shutdown()
         else:

@@ -1,6 +1,6 @@
-"""Adds the header Date to HTTP responses (RFC 9110, section 6.6.1).
+"""Adds the Date header to HTTP responses (RFC 9110, section 6.6.1).
 
-uvicorn would do so only by its polling, which is off here, and not for HTTP/2.
+uvicorn sets it only from its polling loop, which is disabled here, and does not serve HTTP/2.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from cluster.gateway.guard import App, Message, Receive, Scope, Send
 
 
 class Dated:
-    """An ASGI application before another one."""
+    """ASGI middleware that adds the Date header to every response."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -30,7 +30,7 @@ class Dated:
 
 
 def date() -> bytes:
-    """The time as the header has it."""
+    """The current time, formatted for the Date header."""
     return _written(int(time.time()))
 
 

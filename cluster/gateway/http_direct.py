@@ -1,9 +1,9 @@
-"""Answers HTTP requests to documents without a task and without ASGI, as gRPC's usual calls are answered.
+"""The fast path for HTTP requests to documents, which needs no task and bypasses ASGI, like the one for unary gRPC calls.
 
-That is for requests which have arrived whole and break no rule. All others go to the application: it refuses what is to be
-refused, reads what is still to come, and follows documents.
+It serves requests that have arrived completely and pass all checks. The ASGI application handles the rest: rejections,
+incomplete bodies, and watches.
 
-Invariant: the application would send the same answer.
+Invariant: the ASGI application would send the same response.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ _METHODS: Final = frozenset((*READ_METHODS, *WRITE_METHODS))
 
 
 class DirectAnswers:
-    """guard, edge: the application. calls: those of the edge."""
+    """The fast-path handler that serves complete HTTP requests to documents without a task.
+
+    guard, edge: the parts of the ASGI application whose checks and request logic it reuses.
+    calls: the operation runner that `edge` uses.
+    """
 
     def __init__(self, guard: Guard, edge: HttpEdge, calls: UnaryCalls) -> None:
         self._guard = guard
@@ -35,7 +39,7 @@ class DirectAnswers:
         self._calls = calls
 
     def start(self, scope: Scope, body: bytes, exchange: Exchange) -> bool:
-        """See `cluster.http2.asgi.DirectApp`."""
+        """Try to serve a request. Returns False if the ASGI application must serve it instead."""
         path: str = scope["path"]
         is_other = path.startswith("/-/") or path == ICON or path.endswith(UPLOAD_PATH) or BLOB_PATH in path
         is_other = is_other or asks_to_follow(scope)
@@ -65,7 +69,7 @@ class DirectAnswers:
             try:
                 steps.send(reply)
             except StopIteration as end:
-                reply.payload = b""  # or it stays beside its body until all replies of this turn are answered
+                reply.payload = b""  # otherwise it stays in memory alongside the body until the end of this turn
                 self._answer(scope, exchange, end.value)
             except Exception as error:
                 self._answer(scope, exchange, answer_to_error(scope, error))
@@ -85,13 +89,13 @@ class DirectAnswers:
         parent: str,
         exchange: Exchange,
     ) -> None:
-        """Make further attempts, or find out what the caller may be told."""
+        """Retry a failed operation, or determine which error the caller may see."""
         try:
             outcome = await self._calls.run(operation, None, first, began_s, parent=parent)
             answer = await self._edge.run(steps, outcome, parent)
         except asyncio.CancelledError:
-            # The client is gone, and nobody waits for this task. If it kept the error, that would keep the body until the next
-            # garbage collection.
+            # The client has disconnected and nothing awaits this task. A stored exception would keep the body alive until the
+            # next garbage collection.
             return
         except Exception as error:
             answer = answer_to_error(scope, error)

@@ -1,11 +1,11 @@
-"""Errors over HTTP: the status code of each class of `cluster.errors`, and the body that every error has.
+"""Errors over HTTP: the status code for each class in `cluster.errors`, and the common error body.
 
     {"error": {"reason", "message", "next", "retryable", "applied", "details"}}
 
-reason, retryable, applied and details are the same as over gRPC. Retry-After is sent where waiting helps. Browsers that open a
-page get one that says the same to people, see `error_pages`.
+reason, retryable, applied and details are the same as over gRPC. Retry-After is set if waiting can help. Browser navigations
+get an equivalent HTML page (see `error_pages`).
 
-Invariant: a caller that may not know of a document gets the same bytes as for a document that does not exist.
+Invariant: a caller that must not know about a document gets the same bytes as for a document that does not exist.
 """
 
 from __future__ import annotations
@@ -52,15 +52,15 @@ STATUSES: Final[dict[type[errors.ClusterError], int]] = {
     errors.OutcomeUnknown: 504,
 }
 TOO_LARGE_STATUSES: Final = {"request_path_bytes_max": 414, "request_query_bytes_max": 414, "request_header_bytes_max": 431}
-"""Status codes of TooLarge, by the name of the limit."""
+"""The status codes for TooLarge, by the name of the limit."""
 NEXT: Final[dict[type[errors.ClusterError], str]] = {
-    errors.Unauthenticated: "say who asks: a header `moot-principal: alice@acme`, or ?as=alice@acme",
-    errors.PermissionDenied: "ask from this machine, by http://127.0.0.1 or http://localhost; a proxy has to pass on `Host`",
+    errors.Unauthenticated: "identify yourself with the header `moot-principal: alice@acme` or with ?as=alice@acme",
+    errors.PermissionDenied: "use http://127.0.0.1 or http://localhost from this machine; a proxy must forward `Host`",
     errors.HandlerFailed: "`moot space errors SPACE` shows the traceback of this error_id",
-    errors.KeyReused: "send the first request again as it was, or another Idempotency-Key",
-    errors.LeaderOutOfReach: "ask one of these nodes instead, a write under the same Idempotency-Key",
-    errors.BalanceExhausted: "an operator has to add to the balance of the space: `moot space fund`",
-    errors.DocumentFrozen: "an operator has to look at the document",
+    errors.KeyReused: "resend the original request unchanged, or use a new Idempotency-Key",
+    errors.LeaderOutOfReach: "retry on one of these nodes; for a write, use the same Idempotency-Key",
+    errors.BalanceExhausted: "an operator must top up the balance of the space: `moot space fund`",
+    errors.DocumentFrozen: "an operator must inspect and thaw the document",
 }
 _STATUS_BY_REASON: Final = {error.reason: status for error, status in STATUSES.items()}
 _NEXT_BY_REASON: Final = {error.reason: text for error, text in NEXT.items()}
@@ -74,36 +74,38 @@ HIDDEN: Final = frozenset(
         errors.PermissionDenied,
     )
 )
-"""Reasons that are answered as NOT_FOUND, because the true one would show that a document exists."""
-NOT_FOUND: Final = Failure("NOT_FOUND", "there is nothing here for this principal", False, "no")
-_NEXT_BY_REASON[NOT_FOUND.reason] = "`moot space schema SPACE` lists the paths; the document may not exist, or not admit you"
+"""Reasons that are reported as NOT_FOUND, because the real one would reveal whether a document exists."""
+NOT_FOUND: Final = Failure("NOT_FOUND", "not found, or not accessible to this principal", False, "no")
+_NEXT_BY_REASON[NOT_FOUND.reason] = (
+    "`moot space schema SPACE` lists the paths; the document may not exist, or may deny you access"
+)
 
-TOKEN_NEXT: Final = "send the header `Authorization: Bearer TOKEN`; `moot token create` makes a token"
-NAMES_NEXT: Final = "use one of these names; the setting client_names of the node adds others"
-SPACES_NEXT: Final = "use another token: `moot token create --space SPACE` makes one for this space"
-"""What helps in a secure cluster."""
-MAYBE_APPLIED_NEXT: Final = "send it again under its Idempotency-Key; if it had none, read the document first"
-FORGOTTEN_NEXT: Final = "do not send it again: it was carried out or refused, and the document shows which"
+TOKEN_NEXT: Final = "send the header `Authorization: Bearer TOKEN`; `moot token create` issues a token"
+NAMES_NEXT: Final = "use one of these names; to allow others, add them to the node's client_names setting"
+SPACES_NEXT: Final = "use another token: `moot token create --space SPACE` issues one for this space"
+"""The next steps to suggest in a secure cluster."""
+MAYBE_APPLIED_NEXT: Final = "retry with the same Idempotency-Key; if the request had none, read the document first"
+FORGOTTEN_NEXT: Final = "do not retry: the request was either applied or refused; read the document to find out which"
 PLAIN_CHALLENGE: Final = b"moot-principal"
-"""HTTP wants a challenge with every 401. Browsers ignore a scheme that they do not know."""
+"""HTTP requires a challenge with every 401 response. Browsers ignore unknown schemes."""
 
 EVENTS: Final = b"text/event-stream"
 EVENT_HEADERS: Final = [
     (b"content-type", EVENTS),
     (b"cache-control", b"no-store"),
-    (b"x-accel-buffering", b"no"),  # nginx would collect events
+    (b"x-accel-buffering", b"no"),  # otherwise nginx buffers the events
 ]
 COME_BACK_MS: Final = 2_000
-"""After so long an `EventSource` comes back, or at most twice as long: thousands may have lost their streams together."""
+"""The minimum reconnect delay for an `EventSource`. Jitter up to doubles it, because thousands may reconnect together."""
 _RANDOM: Final = random.Random()
 
 Headers = list[tuple[bytes, bytes]]
 Answer = tuple[int, Headers, bytes]
-"""Status, headers and body."""
+"""An HTTP response: status, headers and body."""
 
 
 def status_of(failure: Failure) -> int:
-    """The status code of a failure. For a reason that is not in the table it follows from `retryable`."""
+    """The HTTP status code of a failure. For a reason that is not in the table, it is derived from `retryable`."""
     if failure.reason == errors.TooLarge.reason:
         return TOO_LARGE_STATUSES.get(failure.details.get("limit", ""), STATUSES[errors.TooLarge])
     if failure.reason == errors.HandlerRefused.reason and failure.details.get("name") == BadRequest.__name__:
@@ -119,7 +121,7 @@ def status_of(failure: Failure) -> int:
 
 
 def _next_of(failure: Failure) -> str:
-    """What the caller can do."""
+    """The next step to suggest to the caller."""
     if failure.reason == errors.Unauthenticated.reason and "cause" in failure.details:
         return TOKEN_NEXT
     if failure.reason == errors.PermissionDenied.reason and "names" in failure.details:
@@ -129,16 +131,16 @@ def _next_of(failure: Failure) -> str:
     if failure.reason == errors.PermissionDenied.reason and "error_id" in failure.details:
         return NEXT[errors.HandlerFailed]
     if failure.reason == errors.PermissionDenied.reason and "by" in failure.details:
-        return "ask as somebody whom the document lets do this"
+        return "use a principal that the document allows to do this"
     if failure.reason == errors.OutcomeUnknown.reason and "key" in failure.details:
         return FORGOTTEN_NEXT
     if failure.applied == "unknown" and failure.reason != errors.LeaderOutOfReach.reason:
         return MAYBE_APPLIED_NEXT
-    return _NEXT_BY_REASON.get(failure.reason, "wait, and send it again" if failure.retryable else "")
+    return _NEXT_BY_REASON.get(failure.reason, "wait, then retry" if failure.retryable else "")
 
 
 def error_answer(failure: Failure, accept: str = "") -> Answer:
-    """Status, headers and body of a failure. accept: the media types that the caller takes."""
+    """Build the HTTP response for a failure. `accept` is the request's Accept header."""
     status = status_of(failure)
     error = {
         "reason": failure.reason,
@@ -167,8 +169,9 @@ def error_answer(failure: Failure, accept: str = "") -> Answer:
 
 
 def answer_to(asked: Iterable[tuple[bytes, bytes]], failure: Failure) -> Answer:
-    """`error_answer` for a request with these headers. An `EventSource` comes back only after status 200. So it is told what
-    passes by a stream without events, which says when to ask again.
+    """Build the error response for a request with these headers.
+
+    An `EventSource` reconnects only after status 200. For a transient error, it gets an empty stream with a retry delay.
     """
     accept = b",".join([value for name, value in asked if name == b"accept"])
     cause = failure.details.get("cause") if failure.reason == errors.Unauthenticated.reason else ""

@@ -1,9 +1,9 @@
-"""Large files over HTTP, part by part: nobody holds a whole one in memory.
+"""Streaming uploads and downloads of large files over HTTP. No component holds a whole file in memory.
 
-    POST, PUT /SPACE/KEY/-upload    takes a file, and answers with what a message names it by
-    GET /SPACE/KEY/-blob/HASH       sends one whose reference the caller's view shows, or a range of its bytes
+    POST, PUT /SPACE/KEY/-upload    uploads a file, and returns the reference to use in a message
+    GET /SPACE/KEY/-blob/HASH       downloads a file, or a range of it, if the caller's view references it
 
-The leader of the document is asked before the first byte of a file is read. What of it is in memory counts as unfinished.
+The document's leader approves an upload before its first byte is read. Buffered chunks count toward the `Unfinished` budget.
 """
 
 from __future__ import annotations
@@ -34,27 +34,31 @@ Outcome = Reply | Failure
 
 
 class Calls(Protocol):
-    """Runs single operations: `unary.UnaryCalls`, or the backend of the development server."""
+    """The interface for running single operations, implemented by `unary.UnaryCalls` and by the development server."""
 
     def traced(self, metadata: Fields) -> str:
-        """The caller's `traceparent`, for `run`; empty if it has none, or nobody wants it."""
+        """The caller's `traceparent` to pass to `run`. Empty if there is none or tracing is off."""
         ...
 
     async def run(self, operation: Operation, remaining_ms: float | None, *, parent: str = "") -> Outcome:
-        """The operation's reply, or its failure."""
+        """Run an operation, and return its reply or failure."""
         ...
 
 
 PATH: Final = f"/{UPLOAD}"
 PART_TIMEOUT_S: Final = 30.0
-"""How long a client may take to send a part, or to read some of one."""
+"""How long a client may take to send one chunk, or to make progress in reading one."""
 HERE_MS: Final = 200.0
-"""So long a part is looked for on this node, which may just be fetching it."""
+"""How long to wait for a chunk on the local replica, which may still be fetching it, before asking the leader."""
 SENT_BYTES: Final = 64 * 1024
 
 
 class HttpFiles:
-    """calls: runs single operations. unfinished: has a part for callers without an account."""
+    """The HTTP handlers that upload and download large files in chunks.
+
+    calls: runs single operations.
+    unfinished: the budget for incomplete requests, which has a separate quota for callers without an account.
+    """
 
     def __init__(self, calls: Calls, unfinished: Unfinished) -> None:
         self._calls = calls
@@ -63,13 +67,13 @@ class HttpFiles:
     async def take(
         self, document: DocumentId, principal: str, headers: Mapping[str, str], receive: Receive, stranger: Client | None
     ) -> Answer:
-        """Take a file. Raises ClusterError or FailedCall."""
+        """Receive an uploaded file. Raises ClusterError or FailedCall."""
         length = headers.get("content-length", "")
         if not length.isdecimal() or len(length) > 15:
-            raise InvalidRequest("a file is sent with its Content-Length")
+            raise InvalidRequest("an upload must have a valid Content-Length header")
         size, media_type = int(length), headers.get("content-type", "").lower() or DEFAULT_MEDIA_TYPE
-        if media_type.startswith("multipart/form-data"):  # the file would be stored with the lines of the form around it
-            raise InvalidRequest("the body is the file itself, and no form: curl -T FILE, not curl -F")
+        if media_type.startswith("multipart/form-data"):  # the form's framing would be stored with the file
+            raise InvalidRequest("the body must be the file itself, not a form: use curl -T FILE instead of curl -F")
         try:
             check_media_type(media_type)
         except ValueError as error:
@@ -101,8 +105,9 @@ class HttpFiles:
         return told
 
     async def _body(self, receive: Receive, stranger: Client | None, early: bytearray, size: int) -> bytes:
-        """The next bytes of a body. early: what has come of it before; what comes too early stays there. Raises InvalidRequest
-        if the body ends or pauses.
+        """Read the next `size` bytes of a body. Raises InvalidRequest if the body ends early or stalls.
+
+        early: a buffer that carries excess bytes from one call to the next.
         """
         if not self._unfinished.hold(stranger, size):
             raise crowded()
@@ -112,9 +117,9 @@ class HttpFiles:
                     message = await receive()
                     early += message.get("body", b"")
                     if len(early) < size and not message.get("more_body", False):
-                        raise InvalidRequest("the request ended before its body did")
+                        raise InvalidRequest("the request body is incomplete")
         except TimeoutError:
-            raise InvalidRequest("the body did not come in time") from None
+            raise InvalidRequest("timed out waiting for the request body") from None
         finally:
             self._unfinished.release(stranger, size)
         data = bytes(early[:size])
@@ -124,7 +129,10 @@ class HttpFiles:
     async def send(
         self, document: DocumentId, hash: str, answer: tuple[int, Headers], extent: range, send: Send, stranger: Client | None
     ) -> None:
-        """Send a range of a file. answer: status and headers. Raises ClusterError or FailedCall before anything was sent."""
+        """Send a range of a file, with the status and headers in `answer`.
+
+        Raises ClusterError or FailedCall, but only before the response has started.
+        """
         if not self._unfinished.enter(stranger):
             raise crowded()
         parts = self._parts(document, hash, extent)
@@ -141,15 +149,15 @@ class HttpFiles:
         except FailedCall:
             if not begun:
                 raise
-            # It is too late for another status. The answer has no end, and the client may ask for the rest.
+            # The status is already sent. The response stays incomplete, and the client can request the remaining range.
         except TimeoutError:
-            return  # it does not read; the server closes the connection of an answer without an end
+            return  # the client stopped reading; the server closes the connection of an incomplete response
         finally:
             await parts.aclose()
             self._unfinished.leave(stranger)
 
     async def _parts(self, document: DocumentId, hash: str, extent: range) -> AsyncGenerator[bytes]:
-        """The bytes of a range, as this node's replica has them, or else the leader."""
+        """Yield the chunks of a range from the local replica, falling back to the leader."""
         for number in range(extent.start // PART_BYTES, -(-extent.stop // PART_BYTES)):
             operation = Operation(
                 0, Kind.READ.value, *document, FILES, f"{hash}/{number + 1}", consistency=Consistency.ANY.value

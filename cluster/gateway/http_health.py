@@ -1,7 +1,7 @@
-"""Health checks over HTTP, for containers, Kubernetes and load balancers: `/-/live` and `/-/ready`.
+"""HTTP health checks for containers, Kubernetes and load balancers: `/-/live` and `/-/ready`.
 
-They ask this node, not the cluster, and need no proof of who asks. They are answered before anything else looks at a request,
-because a prober addresses a node by whatever name or IP address it has.
+They report on this node, not the cluster, and need no authentication. They run before all other checks, because a prober may
+address the node by any name or IP address.
 """
 
 from __future__ import annotations
@@ -14,11 +14,14 @@ from cluster.http2.asgi import send_whole
 
 LIVE: Final = "/-/live"
 READY: Final = "/-/ready"
-"""No space has the name `-`, so no document is hidden by these paths."""
+"""No space can be named `-`, so these paths do not shadow a document."""
 
 
 class HealthPaths:
-    """An ASGI application before another one. ready: see `cluster.gateway.backend.Backend`."""
+    """ASGI middleware that serves the liveness and readiness checks.
+
+    ready: returns whether the node should receive new clients.
+    """
 
     def __init__(self, app: App, ready: Callable[[], bool]) -> None:
         self._app = app
@@ -31,7 +34,7 @@ class HealthPaths:
             await self._app(scope, receive, send)
             return
         serves = path == LIVE or self._ready()
-        body = b"ok\n" if serves else b"this node does not reach the leaders that its clients need\n"
+        body = b"ok\n" if serves else b"this node cannot reach the leaders that its clients need\n"
         headers = [
             (b"content-type", b"text/plain; charset=utf-8"),
             (b"content-length", b"%d" % len(body)),

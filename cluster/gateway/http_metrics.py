@@ -1,7 +1,7 @@
-"""The metrics of a node on the port for clients of a secure cluster, for Prometheus on another machine: `/-/metrics`.
+"""Serves a node's metrics at `/-/metrics` on the client port of a secure cluster, for a remote Prometheus.
 
-They need what AdminService.GetCounters needs, because they say the same. A scraper finds nodes by whatever name or IP address
-they have, so any Host will do: no web site has a token to send with a request.
+The path requires the same role as AdminService.GetCounters, which returns the same data. A scraper may address a node by any
+name or IP address, so Host is not checked. That is safe, because a cross-site request has no token.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ SAME_AS: Final = "GetCounters"
 
 
 class MetricsPath:
-    """An ASGI application before another one. load: makes the application that shows the metrics. It takes a while, and is
-    called for the first who may see them. access: see `Gateway`.
+    """ASGI middleware that serves `/-/metrics` to authorized callers.
+
+    load: builds the metrics application. It is slow, so it is called on the first authorized request.
+    access: returns the current access configuration.
     """
 
     def __init__(self, app: App, load: Callable[[], App], identity: TokenIdentity, access: Callable[[], Access]) -> None:
@@ -52,7 +54,7 @@ class MetricsPath:
         await self._shown(scope, receive, send)
 
     def _check(self, scope: Scope) -> None:
-        """Raises Unauthenticated or PermissionDenied."""
+        """Authenticate, authorize and audit the request. Raises Unauthenticated or PermissionDenied."""
         client = scope.get("client")
         address = (client or ("",))[0]
         metadata = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in scope["headers"]]

@@ -1,6 +1,6 @@
-"""HTTP on the port of gRPC: connections that speak HTTP/1.1, WebSockets among them, and plain requests over HTTP/2.
+"""Serves HTTP on the gRPC port: HTTP/1.1 connections, including WebSockets, and non-gRPC requests over HTTP/2.
 
-Nothing of it is loaded before somebody asks, and then in a thread, since the event loop would stand still meanwhile.
+The HTTP stack is imported on the first request, in a thread so that the event loop is not blocked.
 """
 
 from __future__ import annotations
@@ -21,11 +21,15 @@ if TYPE_CHECKING:
     from cluster.gateway.websocket_sessions import WebSocketConnection
 
 NODES_NAMED_MAX: Final = 64
-"""Nodes in the policy of a page, which is a header."""
+"""How many nodes a page's Content Security Policy lists at most, to keep the header small."""
 
 
 class SharedPort:
-    """What the server of gRPC hands HTTP to. names, origins: see `guard.Site`. access, metrics: see `Gateway`."""
+    """The lazily loaded HTTP stack to which the gRPC server passes all non-gRPC traffic on its port.
+
+    names, origins: the accepted host names and origins (see `guard.Site`).
+    access, metrics: as for `Gateway`.
+    """
 
     def __init__(
         self,
@@ -44,19 +48,19 @@ class SharedPort:
         self._protocols: HttpProtocols | None = None
 
     def serve_as(self, port: int) -> None:
-        """The port is known: requests must be addressed to it."""
+        """Set the bound port, which is used to validate the origin of requests."""
         self._port = port
 
     async def app(self, scope: Any, receive: Any, send: Any) -> None:
-        """An ASGI application."""
+        """Serve one request as an ASGI application."""
         await (await self._loaded()).app(scope, receive, send)
 
     def direct(self, scope: Any, body: bytes, exchange: Exchange) -> bool:
-        """See `cluster.http2.asgi.DirectApp`."""
+        """Try the fast path. Returns False if the ASGI application must serve the request."""
         return self._protocols is not None and self._protocols.direct(scope, body, exchange)
 
     async def protocol(self) -> asyncio.Protocol:
-        """Serves a connection that speaks HTTP/1.1."""
+        """Create the protocol for an HTTP/1.1 connection."""
         return (await self._loaded()).protocol()
 
     @property
@@ -65,7 +69,7 @@ class SharedPort:
         return [each for each in self._protocols.live.connections if each.is_open] if self._protocols is not None else ()
 
     def stop(self, reason: str) -> None:
-        """Answer what is under way, then close the connections that speak HTTP/1.1. Send WebSockets to other gateways."""
+        """Close HTTP/1.1 connections after their current requests, and redirect WebSocket clients to other gateways."""
         if self._protocols is not None:
             self._protocols.stop(reason)
 

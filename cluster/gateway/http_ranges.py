@@ -1,6 +1,6 @@
-"""Parts of files (RFC 9110, section 14): players of sound and film ask for some bytes, and some play nothing without them.
+"""HTTP range requests (RFC 9110, section 14). Audio and video players use them, and some cannot play without them.
 
-A request for several parts gets the whole file, as the standard allows.
+A request for multiple ranges gets the whole file, as the standard allows.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _ONE_RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,18})-([0-9]{0,18})[ \t]*",
 
 
 def in_part(answer: Answer, asked: Mapping[str, str]) -> Answer:
-    """The answer to a read with these headers. answer: the one with all bytes, or another one, which stays as it is."""
+    """Apply the Range header in `asked` to a complete response. A response with a status other than 200 is unchanged."""
     status, headers, body = answer
     if status != 200:
         return answer
@@ -24,7 +24,7 @@ def in_part(answer: Answer, asked: Mapping[str, str]) -> Answer:
 
 
 def extent_of(headers: Headers, size: int, asked: Mapping[str, str]) -> tuple[int, Headers, range]:
-    """The same for a body of this size that is not here: status, headers, and which bytes are wanted."""
+    """Like `in_part`, for a body that is not in memory. Returns the status, the headers and the byte range to send."""
     headers = [*headers, (b"accept-ranges", b"bytes")]
     found = _ONE_RANGE.fullmatch(asked.get("range", "").strip())
     first, last = found.groups() if found is not None else ("", "")
@@ -42,7 +42,7 @@ def extent_of(headers: Headers, size: int, asked: Mapping[str, str]) -> tuple[in
 
 
 def _is_same(headers: Headers, condition: str | None) -> bool:
-    """Whether the client has other parts of these bytes, by the header If-Range. Weak tags do not tell."""
+    """Whether the If-Range condition holds. A weak entity tag never matches."""
     if condition is None:
         return True
     told = {value.decode("latin-1") for name, value in headers if name in (b"etag", b"last-modified")}

@@ -1,6 +1,6 @@
-"""HTTP/1.1 on a loopback socket: uvicorn in the running event loop, with the guard before an application.
+"""An HTTP/1.1 server on a loopback socket: uvicorn in the running event loop, with the guard in front of an application.
 
-Invariant: it listens on loopback only, because callers are not authenticated.
+Invariant: it listens only on loopback, because callers are not authenticated.
 """
 
 from __future__ import annotations
@@ -45,26 +45,29 @@ from cluster.session.failures import failure_of
 HOST: Final = "127.0.0.1"
 BACKLOG: Final = 256
 CONNECTIONS_MAX: Final = 2048
-"""With more, idle ones are closed for new ones. If none is idle, requests are answered by status 503."""
+"""Above this limit, idle connections are closed for new ones. If none is idle, requests get status 503."""
 REFUSED_MAX: Final = 32
-"""Connections beyond the bound that are answered so; further ones are closed."""
+"""How many excess connections get status 503. Further ones are closed immediately."""
 IDLE_S: Final = 1.0
-"""After so long without a byte and without a request under way a connection is idle."""
+"""A connection is idle after this long without input, if it has no request in progress."""
 HEAD_BYTES_MAX: Final = 32 * 1024
-"""Of a request's first line and headers."""
+"""The size limit of a request line and its headers."""
 HEAD_TIMEOUT_MS: Final = 10_000
-"""A connection is closed if no complete head of a request arrived on it for this long."""
+"""A connection is closed if it does not deliver complete request headers within this time."""
 KEEP_ALIVE_S: Final = 60
 GRACE_S: Final = 2
 
-logging.getLogger("uvicorn.error").setLevel(logging.ERROR)  # it warns of each odd request, and strangers could fill the log
+# it warns about every malformed request, so clients could flood the log
+logging.getLogger("uvicorn.error").setLevel(logging.ERROR)
 
 
 class Connection(DirectConnection):
-    """One connection, with a limit on how long a request may take to arrive.
+    """One HTTP/1.1 connection, with a timeout for request headers, a connection limit, and WebSocket upgrades.
 
-    live: takes over those that become WebSockets; without it uvicorn does. connections_max: see `CONNECTIONS_MAX`. crowded:
-    answers requests of connections beyond that. With it none is closed, because whoever has accepted them has a bound.
+    live: takes over connections that upgrade to WebSockets. If it is None, uvicorn handles upgrades.
+    connections_max: the connection limit (see `CONNECTIONS_MAX`).
+    crowded: serves the requests of excess connections. If it is set, none of them is closed, because the listener that accepted
+        them has its own limit.
     """
 
     def __init__(
@@ -83,14 +86,14 @@ class Connection(DirectConnection):
         self._heard_s = self.loop.time()
         self._upgraded: WebSocketConnection | None = None
         self._answered = False
-        """Whether a request for a WebSocket was refused; nothing more is read then."""
+        """Whether a WebSocket upgrade was rejected, after which all input is ignored."""
         self._backlog: Backlog | None = None
-        """Once a caller without an account has had a large answer."""
+        """Created when a caller without an account first gets a large response."""
         if live is not None and isinstance(live.identity, TokenIdentity):
             self.app = self._serve
 
     async def _serve(self, scope: Any, receive: Any, send: Any) -> None:
-        """Run the application when the answer before has left, and count what it holds for the client."""
+        """Run the application once the previous response has drained, and account for the data that it holds for the client."""
 
         async def sending(message: Message) -> None:
             held = message.get(HELD, 0)
@@ -110,7 +113,7 @@ class Connection(DirectConnection):
         await self.config.loaded_app(scope, receive, sending)
 
     def before_much(self, asked: Headers) -> None:
-        """See `DirectConnection`."""
+        """Start accounting for unread responses if the caller has no account."""
         live = self._live
         if self._backlog is not None or live is None or not isinstance(live.identity, TokenIdentity):
             return
@@ -122,7 +125,7 @@ class Connection(DirectConnection):
                 self.cycle.transport = self.transport
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Admit the connection, serve it with status 503, or close it, depending on the limits."""
         super().connection_made(transport)
         if spare_files.must_refuse(transport):
             transport.abort()
@@ -147,11 +150,11 @@ class Connection(DirectConnection):
         return True
 
     def is_idle(self, before_s: float) -> bool:
-        """Whether nothing was heard since then, and no request is under way."""
+        """Whether the connection has had no input since `before_s` and has no request in progress."""
         return self._heard_s <= before_s and self.is_free
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
+        """Pass input to the WebSocket, the fast path or uvicorn."""
         self._heard_s = self.loop.time()
         if self._upgraded is not None:
             self._upgraded.data_received(data)
@@ -164,7 +167,7 @@ class Connection(DirectConnection):
             super().data_received(data)
 
     def pause_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Propagate backpressure to the current handler."""
         if self._backlog is not None:
             self._backlog.transport.pause()
         if self._upgraded is not None:
@@ -173,7 +176,7 @@ class Connection(DirectConnection):
             super().pause_writing()
 
     def resume_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Flush queued output, then let the current handler resume."""
         if self._backlog is not None and not self._backlog.transport.resume():
             return
         if self._upgraded is not None:
@@ -182,9 +185,9 @@ class Connection(DirectConnection):
             super().resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
+        """Release the connection's resources."""
         self._stop_waiting()
-        self.app = self.config.loaded_app  # or this would keep itself, and the buffers of TLS
+        self.app = self.config.loaded_app  # break the reference cycle, which would keep the TLS buffers alive
         if self._backlog is not None:
             self._backlog.close()
         if self._upgraded is not None:
@@ -192,7 +195,7 @@ class Connection(DirectConnection):
         super().connection_lost(exc)
 
     def handle_websocket_upgrade(self, event: Any) -> None:
-        """Called instead of the application. uvicorn would replace this protocol, which others know by now."""
+        """Upgrade to a WebSocket in place. uvicorn would replace this protocol, to which other objects already refer."""
         self._stop_waiting()
         if self._live is None:
             super().handle_websocket_upgrade(event)
@@ -228,18 +231,21 @@ class Connection(DirectConnection):
             if self.cycle is before:
                 self.transport.close()
             else:
-                self._wait()  # a request was answered meanwhile, and the next one has begun
+                self._wait()  # a request was served meanwhile, and the next one has started
 
 
 class _Server(uvicorn.Server):
-    """uvicorn's server without its signal handlers and its polling: the node handles signals, and an idle node should sleep."""
+    """A uvicorn server without signal handlers or polling, because the node handles signals and should sleep when idle."""
 
     def __init__(self, config: uvicorn.Config) -> None:
         super().__init__(config)
         self.ended = asyncio.Event()
 
     async def main_loop(self) -> None:
-        """Serve until `ended` is set. The original polls ten times a second, also for headers that are off here."""
+        """Serve until `ended` is set.
+
+        The original polls ten times a second, partly to update headers that are disabled here.
+        """
         await self.ended.wait()
 
     @contextlib.contextmanager
@@ -249,7 +255,7 @@ class _Server(uvicorn.Server):
 
 
 def listen(port: int) -> socket.socket:
-    """A listening socket on loopback. port: 0 takes a free one. Raises OSError."""
+    """Create a listening socket on loopback. Port 0 selects a free port. Raises OSError."""
     listening = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
@@ -264,7 +270,7 @@ def listen(port: int) -> socket.socket:
 def settings_of(
     app: App, connections_max: int = CONNECTIONS_MAX, live: WebSocketSessions | None = None, direct: DirectApp = never
 ) -> uvicorn.Config:
-    """The settings of all HTTP servers of a node. live: if it has WebSockets. direct: see `Connection`."""
+    """The uvicorn configuration for all of a node's HTTP servers. `live` handles WebSockets, and `direct` is the fast path."""
     protocol: Any = partial(Connection, live=live, direct=direct, connections_max=connections_max)
     return uvicorn.Config(
         app,
@@ -274,7 +280,7 @@ def settings_of(
         date_header=False,
         proxy_headers=False,
         lifespan="off",
-        ws="none" if live is None else Connection,  # anything but "none" has requests for WebSockets handled by Connection
+        ws="none" if live is None else Connection,  # any value but "none" lets Connection handle upgrades
         http=protocol,
         h11_max_incomplete_event_size=HEAD_BYTES_MAX,
         timeout_keep_alive=KEEP_ALIVE_S,
@@ -283,8 +289,11 @@ def settings_of(
 
 
 class HttpProtocols:
-    """Serves connections that somebody else has accepted. ready: see `HealthPaths`. Health checks are answered however many
-    connections there are.
+    """A factory of HTTP/1.1 protocols for connections that the gRPC server has accepted.
+
+    It serves health checks even above the connection limit.
+
+    ready: returns whether the node should receive new clients.
     """
 
     def __init__(self, service: HttpService, ready: Callable[[], bool]) -> None:
@@ -298,20 +307,20 @@ class HttpProtocols:
         self._state = ServerState()
 
     def protocol(self) -> asyncio.Protocol:
-        """For one connection."""
+        """Create the protocol for one connection."""
         made: Any = self._config.http_protocol_class
         protocol: asyncio.Protocol = made(self._config, self._state, {}, crowded=self._crowded)
         return protocol
 
     def stop(self, reason: str) -> None:
-        """Answer what is under way, then close. Send WebSockets and followers of documents to other gateways."""
+        """Close connections after their current requests, and redirect WebSockets and event streams to other gateways."""
         self._service.leave(reason)
         for connection in list(self._state.connections):
             connection.shutdown()
 
 
 class _OwnPort(ABC):
-    """A server with a socket of its own. It can be started once."""
+    """The base class for HTTP servers that listen on a port of their own. A server can be started only once."""
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -319,7 +328,7 @@ class _OwnPort(ABC):
         self._serving: asyncio.Task[None] | None = None
 
     async def start(self) -> int:
-        """Listen. Returns the bound port. Raises Unavailable when the port cannot be bound."""
+        """Start listening, and return the bound port. Raises Unavailable if the port cannot be bound."""
         assert self._server is None, "a server starts once"
         try:
             listening = listen(self._port)
@@ -331,7 +340,7 @@ class _OwnPort(ABC):
         return port
 
     async def stop(self) -> None:
-        """Accept nothing more, and answer requests in progress for GRACE_S at most."""
+        """Stop accepting connections, and give the requests in progress GRACE_S to finish."""
         if self._server is None or self._serving is None:
             return
         self._server.ended.set()
@@ -340,11 +349,11 @@ class _OwnPort(ABC):
 
     @abstractmethod
     def _settings(self, port: int) -> uvicorn.Config:
-        """What is served. port: the bound one, to which requests must be addressed."""
+        """The uvicorn configuration to serve. `port` is the bound port, against which origins are validated."""
 
 
 class HttpServer(_OwnPort):
-    """Serves an application behind a guard."""
+    """A loopback HTTP server for any ASGI application, protected by a `Guard`."""
 
     def __init__(self, app: App, rules: Rules, port: int = 0, *, connections_max: int = CONNECTIONS_MAX) -> None:
         super().__init__(port)
@@ -357,9 +366,11 @@ class HttpServer(_OwnPort):
 
 
 class HttpGateway(_OwnPort):
-    """Serves documents over HTTP. Its limits on operations are counted apart from those of gRPC.
+    """A server for documents on a separate HTTP port. It counts its operation limits separately from the gRPC port.
 
-    clock_ms, surroundings, origins: as `Gateway` has them. Other nodes do not know this port, so its pages wait for their node.
+    Other nodes do not know this port, so its pages cannot fail over to them.
+
+    clock_ms, dependencies, origins: as for `Gateway`.
     """
 
     def __init__(
@@ -392,7 +403,7 @@ class HttpGateway(_OwnPort):
         return allowed(path, self._entrance.dependencies().logins)
 
     async def stop(self) -> None:
-        """Answer requests in progress for GRACE_S at most. The outcome of the others is unknown."""
+        """Give the requests in progress GRACE_S to finish. The outcome of the others is unknown."""
         if self._service is not None:
             self._service.leave(STOPPING)
         await super().stop()

@@ -1,7 +1,7 @@
-"""Puts together what serves documents over HTTP and WebSockets, for the port of gRPC and for a port of their own.
+"""Assembles the handlers that serve documents over HTTP and WebSockets, on the gRPC port or on a separate one.
 
-A request passes `login_path`, `client_files` and `guard`, and becomes operations in `http`. The usual one takes the short way
-of `http_direct`.
+A request passes through `login_path`, `client_files` and `guard`, and is converted to operations in `http`. Common requests
+take the fast path in `http_direct`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,12 @@ from cluster.gateway.websocket_sessions import WebSocketSessions
 
 
 class HttpService:
-    """has_page: see `Dependencies`. allows: see `Guard`. is_further: see `WebSocketSessions`."""
+    """The complete HTTP stack for documents on one port: the ASGI application, its fast path, and WebSocket sessions.
+
+    has_page: returns whether a space may have public files.
+    allows: returns additional Content Security Policy directives for a page, given its path.
+    is_further: whether this is a separate HTTP port, which other nodes do not know.
+    """
 
     def __init__(
         self, at: Entrance, site: Site, has_page: Callable[[str], bool], allows: Callable[[str], bytes], *, is_further: bool
@@ -30,12 +35,12 @@ class HttpService:
         files = ClientFiles(guard, site, lambda: at.dependencies().sites)
         self.app: App = LoginPath(files, site, at.identity, at.dependencies)
         self.direct = DirectAnswers(guard, edge, at.unary).start
-        """Is asked before the application."""
+        """The fast-path handler, which is tried before `app`."""
         self.live = WebSocketSessions(
             at.backend, at.limits, at.identity, at.clock_ms, at.dependencies, site, at.unfinished, is_further=is_further
         )
 
     def leave(self, reason: str) -> None:
-        """Send WebSockets and followers of documents to other gateways."""
+        """Redirect WebSockets and event streams to other gateways."""
         self._watches.leave()
         self.live.leave(reason)

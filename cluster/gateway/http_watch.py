@@ -1,23 +1,24 @@
-"""A document as Server-Sent Events, `GET /SPACE/KEY/-watch`: for `curl`, and for programs that have only HTTP.
+"""Watches as Server-Sent Events at `GET /SPACE/KEY/-watch`, for `curl` and for clients that support only HTTP.
 
     id: 1.7
-    event: view                 the whole view: the first event, and whenever the changes since the last one are not kept
+    event: view                 the full view: sent first, and whenever the intervening changes are no longer available
     data: {"total": 3}
 
     id: 1.8
-    event: patch                a JSON Patch of it
+    event: patch                a JSON Patch to the view
     data: [{"op": "replace", "path": "/total", "value": 4}]
 
-    event: event                what the document emitted
+    event: event                an event that the document emitted
     data: {"name": "Rolled", "payload": {"face": 6}}
 
-`GET /SPACE/KEY/-aggregate/NAME` is followed in the same way if the request accepts only such events: browsers' `EventSource`
-does.
+`GET /SPACE/KEY/-aggregate/NAME` is streamed in the same way if the request accepts only `text/event-stream`, as a browser's
+`EventSource` does.
 
-Ids are positions. So a client that comes back with `Last-Event-ID`, as browsers do by themselves, gets what it has missed. If
-the id is no position of the document, the stream begins with the view, because a browser would send that id for ever.
+Event IDs are positions, so a client that reconnects with `Last-Event-ID`, as browsers do automatically, gets the changes that
+it missed. If the ID is not a valid position, the stream starts with the full view, because a browser would resend that ID
+indefinitely.
 
-Invariant: the status is sent after the document has admitted the caller.
+Invariant: the status is sent only after the document has admitted the caller.
 """
 
 from __future__ import annotations
@@ -48,14 +49,14 @@ from cluster.v1 import documents_pb2 as wire
 PATH: Final = f"/{WATCH}"
 AGGREGATE_PATH: Final = f"/{AGGREGATE}/"
 STREAMS_MAX: Final = 512
-"""Of callers with an account. Each is a request in progress, and these are bounded too."""
+"""The limit for callers with an account. Each stream also counts toward the limit on concurrent requests."""
 KEEP_ALIVE_S: Final = 15.0
-"""After so long without a change a comment is sent: proxies close silent connections."""
+"""A comment is sent after this long without a change, because proxies close idle connections."""
 PART_BYTES: Final = 64 * 1024
-"""Written at a time. Each part has the whole time limit, so that a large view reaches a client that reads slowly."""
+"""The size of one write. The timeout applies per write, so a slow client can still receive a large view."""
 
 BEGINS_ANEW: Final = frozenset((PositionRewound.reason, HistoryTrimmed.reason))
-"""Reasons for which a document does not go on after a position."""
+"""The reasons for which a watch cannot resume from a position and must restart with a full view."""
 
 _ID: Final = re.compile(r"([0-9]{1,16})\.([0-9]{1,16})\Z")
 
@@ -63,31 +64,34 @@ _encode = msgspec.json.encode
 
 
 def asks_to_follow(scope: Scope) -> bool:
-    """Whether a request may want a stream of events: that is certain when its path is taken apart."""
+    """A cheap check of whether a request may be for an event stream. Only parsing the path decides it."""
     path: str = scope["path"]
     return path.endswith(PATH) or (AGGREGATE_PATH in path and (b"accept", EVENTS) in scope["headers"])
 
 
 class Watches:
-    """The open streams of one server. unfinished: has a part for callers without an account."""
+    """The handler for Server-Sent Events, which tracks one server's open event streams.
+
+    unfinished: the budget that limits the streams of callers without an account.
+    """
 
     def __init__(self, backend: Backend, limits: Limits, unfinished: Unfinished | None = None) -> None:
         self._backend = backend
         self._limits = limits
         self._unfinished = unfinished or Unfinished()
         self._known = 0
-        """Streams of callers with an account."""
+        """The number of streams of callers with an account."""
         self._open: set[asyncio.Future[None]] = set()
-        """For each stream what ends it."""
+        """For each open stream, the future that ends it."""
 
     def operation(self, space: str, key: str, principal: str, last_event_id: str, arguments: str) -> Operation:
-        """What begins a stream. Raises RejectedError."""
+        """Build the watch operation for a document. Raises RejectedError."""
         resume = _position(last_event_id)
         document = wire.Document(space=space, key=key)
         return codec.watch_operation(document, resume, 0, principal, self._limits, arguments.encode())
 
     def query(self, question: Operation) -> Operation:
-        """What begins a stream of the answers to a question for an aggregate. Raises RejectedError."""
+        """Build the watch operation for an aggregate query. Raises RejectedError."""
         space = wire.Document(space=question.space)
         return codec.watch_operation(space, None, 0, question.principal, self._limits, question.page, query=question.aggregate)
 
@@ -99,13 +103,18 @@ class Watches:
         prove: Callable[[Lost], StreamToken] | None,
         stranger: Client | None = None,
     ) -> None:
-        """Answer with the events of a watch until its client or this server leaves. Raises ClusterError or FailedCall before
-        anything was sent. A client may leave before that too, while a document has no leader.
+        """Stream the events of a watch until the client disconnects or the server stops.
 
-        prove: in a secure cluster, who watches. The stream ends when that does not count any more. stranger: see `Unfinished`.
+        Raises ClusterError or FailedCall, but only before the response has started. The client may also disconnect before then,
+        for example while the document has no leader.
+
+        prove: in a secure cluster, creates the stream's token. The stream ends when the token becomes invalid.
+        stranger: the client's connection if the caller has no account, and otherwise None.
         """
         if stranger is None and self._known >= STREAMS_MAX:
-            raise Overloaded(f"this node has {STREAMS_MAX} such streams", retry_after_ms=1_000, limit="event_streams_max")
+            raise Overloaded(
+                f"this node is at its limit of {STREAMS_MAX} event streams", retry_after_ms=1_000, limit="event_streams_max"
+            )
         if not self._unfinished.enter(stranger):
             raise crowded()
         self._known += stranger is None
@@ -138,15 +147,15 @@ class Watches:
                     await send({"type": "http.response.start", "status": 200, "headers": EVENT_HEADERS})
                 if begun:
                     await self._send([b":\n\n"] if delta is None else encoded(delta), send)
-                del delta  # or a whole view would stay until the next change
+                del delta  # otherwise a full view stays in memory until the next change
                 if arrived:
                     following = asyncio.ensure_future(anext(deltas))
         except FailedCall:
             if not begun:
                 raise
-            # The client comes back, and is told why.
+            # The client reconnects, and gets the error then.
         except TimeoutError:
-            return  # it does not read; the server closes the connection of an answer without an end
+            return  # the client stopped reading; the server closes the connection of an incomplete response
         finally:
             self._open.discard(over)
             if proof is not None:
@@ -157,11 +166,11 @@ class Watches:
                     await task
             await deltas.aclose()
         if not begun:
-            raise Unavailable("this stream ended before it began")
+            raise Unavailable("the stream was closed before its first event")
         await send({"type": "http.response.body", "body": b""})
 
     async def _send(self, texts: list[bytes], send: Send) -> None:
-        """Raises TimeoutError if the client does not read."""
+        """Write events in chunks. Raises TimeoutError if the client stops reading."""
         held = sum(map(len, texts))
         for text in texts if held > PART_BYTES else [b"".join(texts)]:
             for start in range(0, len(text), PART_BYTES):
@@ -170,7 +179,7 @@ class Watches:
                     await send({"type": "http.response.body", "body": part, "more_body": True, HELD: held})
 
     def leave(self) -> None:
-        """End all streams. Their clients come back elsewhere."""
+        """End all streams, so that their clients reconnect to other gateways."""
         for over in self._open:
             _end(over)
 
@@ -181,13 +190,13 @@ def _end(over: asyncio.Future[None]) -> None:
 
 
 async def _gone(receive: Receive, over: asyncio.Future[None]) -> None:
-    """End the stream when its client is gone. Over HTTP/2 the whole request is cancelled then, and nothing is told here."""
+    """End the stream when its client disconnects. Over HTTP/2, the whole request is cancelled instead."""
     if (await receive())["type"] == "http.disconnect":
         _end(over)
 
 
 def _position(text: str) -> wire.Position | None:
-    """The position that an id names, if it is one."""
+    """Parse an event ID as a position. Returns None if it is invalid."""
     found = _ID.match(text)
     if found is None:
         return None
@@ -196,8 +205,9 @@ def _position(text: str) -> wire.Position | None:
 
 
 def encoded(delta: Delta) -> list[bytes]:
-    """The events of a delta, in pieces, so that its body is not copied. One that changed nothing for this viewer only moves
-    its position.
+    """Encode a delta as events, in pieces to avoid copying its body.
+
+    A delta that changes nothing for this viewer only advances the event ID.
     """
     position = b"id: %d.%d\n" % (delta.epoch, delta.index)
     if delta.reset:

@@ -1,7 +1,7 @@
-"""Recognises the usual request of HTTP/1.1: it has arrived whole, and is written as nearly all clients write it.
+"""A fast parser for the common HTTP/1.1 request, which arrives in one read and uses only conventional syntax.
 
-The library h11 reads all others. It would find the same in these too, because what is accepted here is a small part of its
-grammar. So no request means one thing here and another thing there.
+The h11 library parses all other requests. The grammar accepted here is a small subset of h11's, so the two parsers never
+disagree about a request.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from cluster.gateway.http_errors import Headers
 
 HEAD_BYTES_MAX: Final = 8 * 1024
-"""Of a first line and headers that are looked at here."""
+"""The size limit of the request line and headers for the fast parser."""
 _HEAD: Final = re.compile(
     rb"(GET|POST|PUT|PATCH|DELETE) (/[\x21-\x7e]*) HTTP/1\.1\r\n"
     rb"((?:[-!#$%&'*+.^_`|~0-9A-Za-z]+:[\t\x20-\x7e\x80-\xff]*\r\n)+)\r\n"
@@ -23,7 +23,11 @@ _STAYS_OPEN: Final = {b"keep-alive": True, b"close": False}
 
 
 class WholeRequest(NamedTuple):
-    """headers: with names in lower case, each once. stays_open: whether the client wants to use the connection again."""
+    """A complete HTTP/1.1 request, as parsed by the fast path.
+
+    headers: the headers, with unique lower-case names.
+    stays_open: whether the client wants to keep the connection alive.
+    """
 
     method: str
     target: bytes
@@ -33,7 +37,7 @@ class WholeRequest(NamedTuple):
 
 
 def whole_request(data: bytes) -> WholeRequest | None:
-    """The request in these bytes, if they are a usual one and nothing else."""
+    """Parse `data` if it is exactly one conventional request, or else return None."""
     end = data.find(_END, 0, HEAD_BYTES_MAX) + len(_END)
     found = _HEAD.fullmatch(data, 0, end)
     if found is None:

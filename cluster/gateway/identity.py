@@ -1,9 +1,10 @@
-"""The principal of a caller in a plain cluster: an insecure header, accepted on the loopback interface only. In a secure
-cluster callers have tokens: see `token_identity.py`.
+"""Caller identity in a plain cluster: an unauthenticated header that is accepted only on the loopback interface.
 
-Invariant: a plain gateway that listens beyond loopback refuses every call, because any caller could write that header.
+In a secure cluster, callers present tokens instead (see `token_identity.py`).
 
-The principal is also part of the identities for exactly-once below, so that no caller gets stored answers of another one.
+Invariant: a plain gateway that listens beyond loopback rejects every call, because any caller could forge the header.
+
+This module also scopes session IDs and idempotency keys to the principal, so that no caller gets another's stored replies.
 """
 
 from __future__ import annotations
@@ -26,17 +27,21 @@ from cluster.session.identity import GATEWAY_KEY_RANDOM_BYTES, IDENTITY_BYTES, T
 logger = logging.getLogger(__name__)
 
 REMEMBERED_MAX = 4096
-"""Callers whose check is cached: it is made for every unary call."""
+"""The size of the caches for caller checks, which run on every unary call."""
 PRINCIPAL_METADATA = "moot-principal"
 PLAIN_TOKEN = "plain:"
-"""Begins what pages get in a plain cluster when they ask for a token. It proves nothing: the same page works everywhere."""
+"""The prefix of the pseudo-token that pages get in a plain cluster. It proves nothing, but lets a page run on any cluster."""
 LOCAL = "local"
-"""The authority of somebody whom a page names without one."""
+"""The default authority for a name that a page gives without one."""
 
 
 class Caller(NamedTuple):
-    """Who calls, as `agent@authority`, and the spaces that the proof is for; none if it is for all. proof: what has bounded
-    them. delegate: who acts for the principal.
+    """The identity of a caller, and the spaces to which its credentials restrict it.
+
+    principal: the caller, as `agent@authority`.
+    spaces: the spaces that the caller may use. Empty means all.
+    proof: the source of that restriction, for error messages.
+    delegate: the principal that acts on the caller's behalf, if any.
     """
 
     principal: str
@@ -45,15 +50,15 @@ class Caller(NamedTuple):
     delegate: str = ""
 
     def check(self, space: str) -> None:
-        """Raises PermissionDenied unless the caller may use this space. An empty one stands for the cluster."""
+        """Raise PermissionDenied unless the caller may use this space. An empty name stands for the cluster itself."""
         if self.spaces and space not in self.spaces:
-            if space:  # calls of operators have lines anyhow
+            if space:  # admin calls are audited separately
                 audit.refused(self.principal, "use", space)
             spaces, wanted = ", ".join(sorted(self.spaces)), f"the space {space!r}" if space else "the cluster itself"
-            raise PermissionDenied(f"{self.proof} is for {spaces} only, and not for {wanted}", spaces=spaces)
+            raise PermissionDenied(f"{self.proof} is valid only for {spaces}, not for {wanted}", spaces=spaces)
 
     def from_site(self, site: str, spaces: frozenset[str]) -> Caller:
-        """The same caller, but at a page of a site that may use only some spaces. Raises PermissionDenied."""
+        """Restrict the caller to the spaces that its page's origin may use. Raises PermissionDenied."""
         common = self.spaces & spaces if self.spaces else spaces
         if not common:
             self.check(min(spaces))
@@ -72,18 +77,18 @@ def is_loopback_host(host: str) -> bool:
 
 @lru_cache(maxsize=REMEMBERED_MAX)
 def host_of(peer: str) -> str:
-    """The address of a caller, from gRPC's name for it ("ipv4:127.0.0.1:4711", "ipv6:[::1]:4711")."""
+    """Extract the IP address from a gRPC peer name ("ipv4:127.0.0.1:4711", "ipv6:[::1]:4711")."""
     return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
 
 
 @lru_cache(maxsize=REMEMBERED_MAX)
 def is_loopback_peer(peer: str) -> bool:
-    """Whether a caller is on this machine, by gRPC's name for it ("ipv4:127.0.0.1:4711", "ipv6:[::1]:4711")."""
+    """Whether a gRPC peer name ("ipv4:127.0.0.1:4711", "ipv6:[::1]:4711") is a loopback address."""
     return peer.startswith(("ipv4:", "ipv6:")) and is_loopback_host(host_of(peer))
 
 
 class InsecureHeader:
-    """Accepts the header `moot-principal: alice@acme` of callers on this machine, without any proof."""
+    """The `Identity` of a plain cluster, which trusts the header `moot-principal: alice@acme` from any loopback caller."""
 
     __slots__ = ("_listens_on_loopback",)
 
@@ -91,35 +96,35 @@ class InsecureHeader:
         self._listens_on_loopback = is_loopback_host(host)
         if self._listens_on_loopback:
             logger.warning(
-                "INSECURE: this gateway believes the header '%(header)s' of every caller on this machine; "
+                "INSECURE: this gateway trusts the header '%(header)s' from every caller on this machine; "
                 "nothing is authenticated",
                 log_event("insecure", header=PRINCIPAL_METADATA),
             )
         else:
             logger.error(
-                "this gateway listens on %(host)s, beyond loopback, where the insecure header '%(header)s' is not believed: "
-                "every call will be refused",
+                "this gateway listens on %(host)s, beyond loopback, where the insecure header '%(header)s' is not trusted: "
+                "every call will be rejected",
                 log_event("insecure_gateway_refuses", host=host, header=PRINCIPAL_METADATA),
             )
 
     def authenticate(self, peer: str, metadata: Iterable[tuple[str, str | bytes]]) -> Caller:
-        """The caller. Raises Unauthenticated; nothing is affected."""
+        """Return the caller named in the header. Raises Unauthenticated."""
         if not self._listens_on_loopback or not is_loopback_peer(peer):
             why = f"the insecure header {PRINCIPAL_METADATA!r} is accepted on the loopback interface only"
             raise Unauthenticated(why, listens="loopback")
         values = principals_of(metadata)
         if len(values) != 1 or not isinstance(values[0], str):
-            raise Unauthenticated(f"exactly one {PRINCIPAL_METADATA!r} header of the form agent@authority is needed")
+            raise Unauthenticated(f"exactly one {PRINCIPAL_METADATA!r} header of the form agent@authority is required")
         return Caller(client_principal(values[0]))
 
 
 def whole_name(name: str) -> str:
-    """The principal that a page means by a name: `?as=bob` is bob@local, in `moot dev` and in a plain cluster."""
+    """Add the default authority to a bare name: `?as=bob` means bob@local in `moot dev` and in a plain cluster."""
     return f"{name}@{LOCAL}" if name and "@" not in name else name
 
 
 def principals_of(metadata: Iterable[tuple[str, str | bytes]]) -> list[str | bytes]:
-    """Whom a caller names without a proof: in the insecure header, or else in a token of a plain cluster."""
+    """The principals that a caller claims in the insecure header, or else in a plain cluster's pseudo-token."""
     given = list(metadata)
     bearer = f"Bearer {PLAIN_TOKEN}"
     return [value for name, value in given if name == PRINCIPAL_METADATA] or [
@@ -131,34 +136,33 @@ def principals_of(metadata: Iterable[tuple[str, str | bytes]]) -> list[str | byt
 
 @lru_cache(maxsize=REMEMBERED_MAX)
 def client_principal(text: str) -> str:
-    """The principal that a client names. Raises Unauthenticated."""
+    """Validate the principal that a client claims. Raises Unauthenticated."""
     try:
         principal = Principal.parse(text)
     except InvalidName as error:
         raise Unauthenticated(error.message) from None
     if principal.authority == "moot":
         # Documents and the cluster itself act under this authority.
-        raise Unauthenticated("the authority 'moot' is the cluster's own")
+        raise Unauthenticated("the authority 'moot' is reserved for the cluster")
     return text
 
 
 def scoped_session(principal: str, session: bytes) -> bytes:
-    """The identity under which documents keep a session's sequence numbers. It differs between principals that send the same
-    bytes.
+    """Derive the ID under which documents store a session. It differs between principals that send the same session ID.
 
-    The time at its beginning stays, because documents use it to forget old sessions.
+    The leading timestamp is preserved, because documents use it to evict old sessions.
     """
     rest = blake2b(session, digest_size=IDENTITY_BYTES - TIME_BYTES, key=_scope(principal), person=b"moot session")
     return session[:TIME_BYTES] + rest.digest()
 
 
 def scoped_idempotency_key(principal: str, key: bytes) -> bytes:
-    """The same for an idempotency key, which may be any bytes. It never equals the identity of a session."""
+    """Scope an idempotency key of any form to a principal. The result never collides with a scoped session ID."""
     return blake2b(key, digest_size=IDENTITY_BYTES, key=_scope(principal), person=b"moot idem key").digest()
 
 
 def key_of_call(principal: str, key: bytes) -> bytes:
-    """The key under which a single call is sent. key: the caller's; if it is empty, only this gateway repeats the call."""
+    """The idempotency key for a unary call. If the caller gave none, a random key protects this gateway's own retries."""
     return scoped_idempotency_key(principal, key) if key else gateway_key(os.urandom(GATEWAY_KEY_RANDOM_BYTES))
 
 

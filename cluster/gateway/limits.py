@@ -1,7 +1,7 @@
-"""Bounds of a gateway: how much one connection can make a node hold. A caller beyond a bound gets a typed error.
+"""A gateway's resource limits, which bound the memory that a connection can use. Exceeding one returns a typed error.
 
-What a document accepts is bounded elsewhere, by the settings of its space, which all replicas share. A gateway's bounds may
-differ between nodes, so they never decide how a command ends.
+What a document accepts is limited separately by the settings of its space, which all replicas share. Gateway limits may differ
+between nodes, so they never affect the outcome of a command.
 """
 
 from __future__ import annotations
@@ -17,37 +17,40 @@ PAGE_SIZE_DEFAULT = 100
 PAGE_SIZE_MAX = 1000
 PAGE_TOKEN_BYTES_MAX = 2048
 BURST_BYTES_MAX = 128 * 1024 * 1024
-"""A page that opens a hundred documents of 1 MB gets all of them within milliseconds, however fast it reads."""
+"""The hard limit on a session's queued output.
+
+Opening a hundred 1 MB documents queues them all, however fast the client reads.
+"""
 NUMBER_MAX = 2**53 - 1
-"""Largest sequence, epoch or index that is accepted: far above any real one, and exact in the number type of every client."""
+"""The largest accepted sequence number, epoch or index. It is far above any real value, and exact in JavaScript."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bounds of a gateway.
+    """The resource limits and timeouts of a gateway.
 
-    frame_bytes_max: one received message; enforced by gRPC before anything is decoded. The largest bundle fits into it.
-    operations_max: operations in one session frame.
-    open_operations_max: operations of one session whose reply was not written yet.
-    watches_max: watches of one session.
+    frame_bytes_max: one received message, enforced by gRPC before decoding. The largest bundle fits into it.
+    operations_max: the operations in one session frame.
+    open_operations_max: the operations of one session whose replies have not been written yet.
+    watches_max: the watches of one session.
     payload_bytes_max: one payload.
-    watch_credit_bytes: credit of a watch that does not ask for a certain one; watch_credit_bytes_max: the highest credit.
-    response_frame_bytes: a session frame takes no further event beyond this (one event may be larger than it).
-    outgoing_bytes_pause: with more than this waiting to be written, a session's frames are not read.
-    outgoing_bytes_max: with more than this waiting, a session is ended if its reader is slow (`session.TAKEN_PART`), and
-        with more than `BURST_BYTES_MAX` in any case.
-    write_timeout_ms: a client that takes nothing of a frame for this long ends its session.
+    watch_credit_bytes, watch_credit_bytes_max: the default and the maximum flow-control credit of a watch.
+    response_frame_bytes: the target size of a response frame. A single event may exceed it.
+    outgoing_bytes_pause: above this much queued output, the gateway stops reading a session's frames.
+    outgoing_bytes_max: above this much queued output, a session is ended if its client reads slowly (`session.TAKEN_PART`).
+        Above `BURST_BYTES_MAX` it is always ended.
+    write_timeout_ms: a session is ended if its client reads no part of a frame for this long.
     open_timeout_ms: a session must open within this time of its first byte.
-    unary_timeout_ms: for a unary call that comes without a deadline.
-    users_max: users of one shared stream.
-    calls_max: RPCs in progress in the whole gateway, and as many users of shared streams.
-    unary_open_max: unary operations waiting for the backend.
-    connections_max: connections of clients, of all protocols; further ones are told so.
-    sockets_max: WebSockets of the whole gateway.
-    ping_ms: a WebSocket of which nothing was heard between two pings is closed.
-    grace_ms: a session whose connection was lost stays for so long, and its client may come back.
-    principal_streams_max: sessions, watches and workers of one principal that are open, over all protocols.
-    principal_operations_per_second, principal_bytes_per_second: of one principal: see `fairness`.
+    unary_timeout_ms: the timeout of a unary call that has no deadline.
+    users_max: the users of one shared stream.
+    calls_max: the concurrent RPCs of the whole gateway, and also the total users of shared streams.
+    unary_open_max: the unary operations that await a reply from the backend.
+    connections_max: the client connections across all protocols. Further ones get an error.
+    sockets_max: the WebSockets of the whole gateway.
+    ping_ms: the WebSocket ping interval. A WebSocket that stays silent for one interval is closed.
+    grace_ms: how long a session can be resumed after its connection is lost.
+    principal_streams_max: the open sessions, watches and workers of one principal, across all protocols.
+    principal_operations_per_second, principal_bytes_per_second: the rate limits of one principal (see `fairness`).
     """
 
     frame_bytes_max: int = 8 * 1024 * 1024 + 64 * 1024
@@ -77,7 +80,7 @@ class Limits:
     def __post_init__(self) -> None:
         for name in self.__slots__:
             if getattr(self, name) < 1:
-                raise ConfigurationInvalid(f"gateway limit {name} must be at least 1, is {getattr(self, name)}")
+                raise ConfigurationInvalid(f"gateway limit {name} must be at least 1, got {getattr(self, name)}")
         if self.payload_bytes_max >= self.frame_bytes_max:
             raise ConfigurationInvalid("gateway limit payload_bytes_max must be below frame_bytes_max")
         if self.outgoing_bytes_pause >= self.outgoing_bytes_max:

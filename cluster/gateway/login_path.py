@@ -1,11 +1,11 @@
-"""Tells pages how people log in, at `/-/login`, and leads people back to the page from which they went to their provider.
+"""The `/-/login` endpoint, which lists the identity providers for web pages and serves as their redirect URI.
 
     {"secure": true, "providers": [{"authority": "acme", "issuer": "https://login.example", "client_id": ..., "audience": ...}]}
 
-In a plain cluster `secure` is false: any name counts. Providers know few addresses to which they may send people back, and
-documents have one each. So all use this one, with the path of the page in `state`, behind a random word: `x7Gk/kanban/main/`.
+In a plain cluster, `secure` is false and any name is accepted. Providers allow only a few redirect URIs, while every document
+has its own URL. All pages therefore share this one, and put their path in `state` after a nonce: `x7Gk/kanban/main/`.
 
-Invariant: nobody is sent to another site from here.
+Invariant: this endpoint never redirects to another site.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ TOLD: Final = ("authority", "issuer", "client_id", "audience")
 
 
 class LoginPath:
-    """An ASGI application before another one, which gets all other requests."""
+    """ASGI middleware that serves `/-/login` and passes all other requests on."""
 
     def __init__(self, app: App, site: Site, identity: Identity, dependencies: Callable[[], Dependencies]) -> None:
         self._app = app
@@ -69,9 +69,9 @@ class LoginPath:
 
 
 def page_of(query_string: bytes) -> bytes:
-    """The address to which a provider's answer goes, with that answer; empty if this is none."""
+    """The page URL to which a provider's callback is forwarded, with its query string. Empty if this is not a callback."""
     _, slash, path = parse_qs(query_string.decode("latin-1")).get("state", [""])[0].partition("/")
     if not slash:
         return b""
-    # Browsers take `//host` and `/\\host` for another site.
+    # Browsers treat `//host` and `/\\host` as another site.
     return b"/%b?%b" % (quote(path.lstrip("/\\"), safe="/%").encode(), query_string)

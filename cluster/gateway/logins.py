@@ -1,4 +1,4 @@
-"""Where people log in who look at pages, and what the policy of these pages allows for that."""
+"""The identity providers for logins from web pages, and the Content Security Policy directives that they need."""
 
 from __future__ import annotations
 
@@ -10,7 +10,12 @@ from cluster.access import Access, Login, origin_of
 
 @dataclass(frozen=True, slots=True)
 class LoginProvider:
-    """An issuer whose tokens pages can get. client_id, reach: see `access.Login`. spaces: see `access.Issuer`."""
+    """An identity provider from which web pages can get tokens.
+
+    client_id: the OAuth client ID that pages use.
+    reach: the origins that pages must contact to log in.
+    spaces: the spaces for which the provider's tokens are valid. Empty means all.
+    """
 
     authority: str
     issuer: str
@@ -21,7 +26,7 @@ class LoginProvider:
 
 
 def providers(access: Access, logins: Iterable[Login]) -> list[LoginProvider]:
-    """Those that the cluster knows."""
+    """The login providers whose authorities are registered with an issuer."""
     found = []
     for login in logins:
         authority = access.authority(login.authority)
@@ -32,8 +37,10 @@ def providers(access: Access, logins: Iterable[Login]) -> list[LoginProvider]:
 
 
 def allowed(path: str, known: Iterable[LoginProvider], nodes: Sequence[str] = ()) -> bytes:
-    """What the policy of a page allows beside its own site: to connect to other nodes, or it could not leave a dead one, and to
-    the providers of its space. path: of the page. nodes: addresses of WebSockets.
+    """The Content Security Policy directives that let a page fail over to other nodes and reach its space's providers.
+
+    path: the page's path.
+    nodes: the WebSocket URLs of the nodes.
     """
     space = path.lstrip("/").partition("/")[0]
     origins = [origin for each in known if not each.spaces or space in each.spaces for origin in each.reach]

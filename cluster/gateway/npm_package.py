@@ -1,9 +1,9 @@
-"""Writes the npm package `moot-client`, for pages that are built with a bundler, and for documents in TypeScript:
+"""Writes the npm package `moot-client`, for pages that are built with a bundler and for documents in TypeScript:
 
     python -m cluster.gateway.npm_package FOLDER
 
-The package has the modules of which a node's `/-/moot.js` is made, a plugin for Vite, the library of documents and their tests
-(cluster/typescript), the version of this release, and no dependencies.
+The package contains the source modules of `/-/moot.js`, a Vite plugin, and the library for writing and testing documents
+(cluster/typescript). It has the version of this release and no dependencies.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import cluster
 NAME: Final = "moot-client"
 README: Final = """# moot-client
 
-The client of Moot for web pages: it shows documents live, sends messages, and goes on when a node dies.
+Moot's browser client. It subscribes to documents in real time, sends messages, and fails over when a node dies.
 
 ```javascript
 import { connect } from "moot-client";
@@ -29,17 +29,17 @@ const lobby = connect({ url: "http://127.0.0.1:7400", principal: "ann@acme" }).d
 lobby.subscribe((view) => console.log(view));
 ```
 
-It works with clusters of this release and later ones. `moot-client/vite` is a plugin that runs `moot dev` beside Vite. The
-manual is docs/authoring/browser.md of Moot. `moot-client/document` and `moot-client/test` are for documents in TypeScript:
+It works with clusters of this release and later ones. `moot-client/vite` is a plugin that runs `moot dev` with Vite. See
+docs/authoring/browser.md in Moot's manual. `moot-client/document` and `moot-client/test` are for documents in TypeScript:
 docs/authoring/typescript.md.
 """
 PLUGIN: Final = ("vite.js", "vite.d.ts")
 DOCUMENT: Final = "document"
-"""The folder of the package with the library of documents."""
+"""The package's subdirectory for the document library."""
 
 
 def write_package(folder: Path) -> None:
-    """Write the package into a folder, which is made if it is missing. Files of the same names are replaced."""
+    """Write the package into a directory, and create the directory if necessary. Existing files are overwritten."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / DOCUMENT).mkdir(exist_ok=True)
     for name, content in package_files().items():
@@ -47,7 +47,7 @@ def write_package(folder: Path) -> None:
 
 
 def package_files() -> dict[str, bytes]:
-    """The files of the package by their names."""
+    """The contents of the package, by file name."""
     static = resources.files("cluster.gateway") / "static"
     modules = [*(static / "moot").iterdir(), *(static / name for name in PLUGIN)]
     files = {file.name: file.read_bytes() for file in modules if file.is_file()}
@@ -78,7 +78,7 @@ def _entry(module: str) -> dict[str, str]:
 
 
 def semantic(version: str) -> str:
-    """A version of Python in the spelling of npm: 0.2.0rc1 is 0.2.0-rc.1."""
+    """Convert a Python version to npm's format: 0.2.0rc1 becomes 0.2.0-rc.1."""
     return re.sub(r"\.?(a|b|rc|dev)([0-9]+)\Z", r"-\1.\2", version)
 
 

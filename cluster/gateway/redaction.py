@@ -1,13 +1,13 @@
-"""Keeps what a document is from those whom its gate refuses, and has an audit line for each refusal. For secure clusters.
+"""In a secure cluster, hides a document's existence from callers that its gate denies, and audits each denial.
 
-Everything that a caller has goes over streams of the backend. So this backend stands before the node's own, and sees the
-failures of unary calls, sessions, watches and HTTP requests alike.
+All client traffic passes through backend streams. A wrapper around the node's backend therefore sees the failures of unary
+calls, sessions, watches and HTTP requests alike.
 
 Invariants
-- A caller whom the gate refuses gets the same failure as for a document that was deleted or never created. Operators and
-  owners of the space get the true one.
-- Whoever was let in is told why that ends.
-- Callers without an account do not decide what is traced: they could crowd out the spans of others, or hide their own.
+- A caller that the gate denies gets the same failure as for a deleted or nonexistent document. Operators and the space's owners
+  get the real failure.
+- A caller that was admitted learns why its access ends.
+- Anonymous callers cannot control trace sampling, because they could displace the spans of others or hide their own.
 """
 
 from __future__ import annotations
@@ -27,30 +27,32 @@ from cluster.ids import Principal
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 
-ABSENT: Final = Failure(UnknownDocument.reason, "there is no such document, or it does not admit you", False, "no")
-NO_TALLY: Final = Failure(UnknownDocument.reason, "there is no such document or tally, or it does not admit you", False, "no")
-"""For additions. Several are one message, and whether a document has the tally is found before its gate is asked."""
+ABSENT: Final = Failure(UnknownDocument.reason, "the document does not exist, or you do not have access to it", False, "no")
+NO_TALLY: Final = Failure(
+    UnknownDocument.reason, "the document or tally does not exist, or you do not have access", False, "no"
+)
+"""The failure for increments. They are coalesced into one message, and the tally is looked up before the gate runs."""
 NOT_ASKED: Final = failure_of(AskClosed())
-"""For answers. Those who are asked may be strangers to the document, so they cannot expect to know whether it exists."""
+"""The failure for answers to asks. The addressee may have no access to the document, so its existence stays hidden."""
 
 _SHOW_A_DOCUMENT: Final = frozenset(error.reason for error in (PermissionDenied, UnknownDocument, DocumentDeleted))
 _TOLD: Final = {
     Kind.ADD: (_SHOW_A_DOCUMENT | {UnknownChannel.reason, DocumentFrozen.reason}, NO_TALLY),
     Kind.ANSWER: (_SHOW_A_DOCUMENT | {AskClosed.reason}, NOT_ASKED),
 }
-"""By the kind of the operation: the reasons that would show a document, and what strangers are told in their place."""
+"""By kind of operation: the reasons that would reveal a document, and the failure that replaces them."""
 
 Asked = tuple[int, str, str, str]
-"""Of an operation: its kind, space, key and principal."""
+"""An operation's kind, space, key and principal."""
 
 
 def discreet(backend: Backend, identity: Identity) -> Backend:
-    """What every port for clients serves. In a plain cluster everybody is an operator, and nothing is hidden."""
+    """Wrap a backend for a client port. A plain cluster hides nothing, because every caller is an operator."""
     return RedactingBackend(backend, identity) if isinstance(identity, TokenIdentity) else backend
 
 
 class RedactingBackend:
-    """See `Backend`."""
+    """A `Backend` wrapper that hides from unauthorized callers whether a document exists, and audits denials."""
 
     def __init__(self, backend: Backend, identity: TokenIdentity) -> None:
         self._backend = backend
@@ -58,29 +60,29 @@ class RedactingBackend:
         self.is_anyone = identity.is_anyone
 
     def open(self, deliver: Deliver, principal: str = "") -> Stream:
-        """See `Backend`."""
+        """Open a stream whose failures are redacted."""
         return _RedactingStream(self, self._backend, deliver)
 
     @property
     def parts(self) -> Sequence[int]:
-        """See `Backend`."""
+        """The shards of the wrapped backend."""
         return self._backend.parts
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
-        """See `Backend`. These calls have checks and lines of their own."""
+        """Forward an admin call. Admin calls are authorized and audited separately."""
         return await self._backend.admin(method, request, principal, node)
 
     @property
     def ready(self) -> bool:
-        """See `Backend`."""
+        """Whether the wrapped backend is ready."""
         return self._backend.ready
 
     def told(self, asked: Asked, failure: Failure) -> Failure:
-        """What the caller may know of a failure."""
+        """Audit a denial, and return the failure that the caller may see."""
         kind, space, key, who = asked
         if failure.reason == PermissionDenied.reason:
             audit.refused(who, Kind(kind).name.capitalize(), f"{space}/{key}" if key else space)
-        if "by" in failure.details or not key:  # the gate has let the caller in, or none was asked
+        if "by" in failure.details or not key:  # the gate admitted the caller, or no gate was involved
             return failure
         reasons, told = _TOLD.get(Kind(kind), (_SHOW_A_DOCUMENT, ABSENT))
         if failure.reason not in reasons or self._access().allows(Principal.parse(who), Role.OWNER, space):
@@ -89,16 +91,16 @@ class RedactingBackend:
 
 
 class _RedactingStream:
-    """A stream of the node whose failures are looked at."""
+    """A wrapper around a backend stream that redacts the failures in its replies."""
 
     def __init__(self, discreet: RedactingBackend, backend: Backend, deliver: Deliver) -> None:
         self._discreet = discreet
         self._asked: dict[int, Asked] = {}
-        """The operations that wait for their reply."""
+        """The operations that await a reply."""
         self._deliver = deliver
         self._stream = stream = backend.open(self._answered)
         self._parents: Mapping[int, str] = {}
-        """What callers say of the traces of the next operations."""
+        """The `traceparent` of the next submitted operations, by operation ID."""
         self.follow = None if stream.follow is None else self._follow
         self.submit_to = stream.submit_to
         self.grant = stream.grant
@@ -106,7 +108,7 @@ class _RedactingStream:
         self.close = stream.close
 
     def submit(self, operations: list[Operation]) -> None:
-        """See `Stream`."""
+        """Record and forward operations, dropping the trace context of anonymous callers."""
         self._asked.update([(each.id, (each.kind, each.space, each.key, each.principal)) for each in operations])
         if self._parents and self._stream.follow is not None:
             parents, self._parents = self._parents, {}

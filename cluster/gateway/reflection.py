@@ -1,4 +1,4 @@
-"""Server reflection in both versions that clients ask for: v1 and the older v1alpha, whose messages are the same."""
+"""gRPC server reflection in both versions that clients use: v1 and the older v1alpha, which have identical messages."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ SERVICES: Final = (_ALPHA.replace("v1alpha", "v1"), _ALPHA)
 
 
 def methods(services: Iterable[str], places: UnauthenticatedStreamLimiter) -> dict[str, Method]:
-    """Of each of `SERVICES`, by their names. services: those that are listed, beside these."""
+    """The handlers for each service in `SERVICES`, by method name. `services` names the other services to list."""
     servicer = ReflectionServicer((*services, *SERVICES))
 
     async def info(call: Call) -> None:
-        _describe_v1()  # not before somebody asks, because it would take a third of the time in which a node starts
+        _describe_v1()  # deferred, because it would take a third of a node's startup time
         async with places.place(call):
             async for answer in servicer.ServerReflectionInfo(_requests(call), None):
                 await call.write(answer)
@@ -36,7 +36,7 @@ async def _requests(call: Call) -> AsyncIterator[Any]:
 
 
 def _describe_v1() -> None:
-    """Tools look up every service that is listed, and the package for Python describes v1alpha only."""
+    """Register a v1 descriptor. Tools look up every listed service, but the Python package describes only v1alpha."""
     pool = descriptor_pool.Default()
     try:
         pool.FindFileContainingSymbol(SERVICES[0])

@@ -1,9 +1,8 @@
-"""Answers connections that a gateway does not serve: each call and request ends with an error that says what to do.
+"""Responds to connections that a gateway cannot serve: every call and request fails with an error that gives the next step.
 
-Only the health check `/-/live` succeeds. A node that was restarted because it has many clients would send them to the next one,
-which would then have too many.
+Only the liveness check `/-/live` succeeds. Restarting a node because it has too many clients would just overload the next node.
 
-Invariant: such a connection soon ends, also if its client keeps it, so that the client can come again and be served.
+Invariant: such a connection is closed soon, even if its client keeps it open, so that the client reconnects and can be served.
 """
 
 from __future__ import annotations
@@ -23,19 +22,24 @@ from cluster.http2.server import Http2Server
 from cluster.session.failures import failure_of
 
 CONNECTIONS_MAX: Final = 32
-"""Connections that are refused at one time. For one more the oldest is closed, so that a health check has its answer."""
+"""How many connections are held for rejection. Above this, the oldest is closed, so that a health check always gets through."""
 LIFE_S = 5.0
-"""How long such a connection lives at most: enough for a distant client to ask and to read the answer."""
+"""The maximum lifetime of such a connection: long enough for a distant client to send a request and read the response."""
 CROWDED_RETRY_MS: Final = 1_000
 
-_PLAIN_TEXT: Final = "this port speaks TLS, and the client plain text: give the client the cluster's certificate, and a token"
-_USE_HTTPS: Final = b"this port speaks TLS: use https://\n"
+_PLAIN_TEXT: Final = "this port requires TLS, but the client sent plaintext: give it the cluster's certificate and a token"
+_USE_HTTPS: Final = b"this port requires TLS: use https://\n"
 
 _ALIVE: Final[Answer] = (HTTPStatus.OK, [(b"content-type", b"text/plain"), (b"content-length", b"3")], b"ok\n")
 
 
 class RefusingServer(Http2Server):
-    """error: ends each call; what: names such a call in the log. answer: for HTTP requests."""
+    """A server that fails every gRPC call and HTTP request with a fixed error, except for the liveness check.
+
+    error: the error for gRPC calls.
+    what: the description of such a call in the log.
+    answer: the response to HTTP requests.
+    """
 
     def __init__(self, error: ClusterError, what: str, answer: Answer) -> None:
         super().__init__(connections_max=CONNECTIONS_MAX, http1=self._http1, app=self._refuse_request)
@@ -47,16 +51,16 @@ class RefusingServer(Http2Server):
         """When each connection was first seen by a tick."""
 
     def method(self, path: str) -> Method:
-        """The same for all paths."""
+        """Return the rejecting handler, for any path."""
         return self._refusal
 
     @property
     def room(self) -> int:
-        """See `Http2Server`."""
+        """Always the full limit, because `admit` evicts the oldest connection."""
         return self.connections_max
 
     def admit(self) -> Http2Server | None:
-        """See `Http2Server`."""
+        """Admit a connection, and evict the oldest one at the limit."""
         if len(self.connections) >= self.connections_max:
             oldest = min(self.connections, key=lambda each: self._since.get(each, math.inf))
             oldest.abort()
@@ -84,18 +88,18 @@ class RefusingServer(Http2Server):
 
 
 class _Http1(asyncio.Protocol):
-    """Answers the first bytes of a request, which tell its path, and closes the connection."""
+    """A minimal HTTP/1.1 protocol that sends a fixed response to the first bytes of a request and closes the connection."""
 
     def __init__(self, answer: Answer) -> None:
         self._answer = answer
         self._transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Store the transport."""
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
+        """Respond with the error, or with 200 to a liveness check, and close the connection."""
         status, headers, body = _ALIVE if data.startswith(b"GET %b " % LIVE.encode()) else self._answer
         named = b"".join(b"%b: %b\r\n" % header for header in headers)
         phrase = HTTPStatus(status).phrase.encode()
@@ -104,18 +108,18 @@ class _Http1(asyncio.Protocol):
 
 
 def without_tls() -> RefusingServer:
-    """For clients that speak plain text at a port with TLS."""
+    """Build the server for plaintext clients on a TLS port."""
     headers = [(b"content-type", b"text/plain"), (b"content-length", b"%d" % len(_USE_HTTPS))]
     error = Unauthenticated(_PLAIN_TEXT, cause="plain_text")
     return RefusingServer(error, "a call without TLS", (HTTPStatus.BAD_REQUEST, headers, _USE_HTTPS))
 
 
 def crowded(connections_max: int) -> RefusingServer:
-    """For clients beyond the number of connections that a gateway may have."""
+    """Build the server for clients above the gateway's connection limit."""
     error = Overloaded(
-        f"this node has {connections_max} connections of clients and takes no more: use another node",
+        f"this node is at its limit of {connections_max} client connections: use another node",
         retry_after_ms=CROWDED_RETRY_MS,
         bound="connections_max",
         limit=connections_max,
     )
-    return RefusingServer(error, "a call on one connection too many", error_answer(failure_of(error)))
+    return RefusingServer(error, "a call above the connection limit", error_answer(failure_of(error)))

@@ -1,9 +1,9 @@
-"""Which role each method of AdminService needs in a secure cluster.
+"""The role that each AdminService method requires in a secure cluster.
 
-Operators may call all of them. Observers see how the cluster is, but no contents of documents. Owners deploy the code of their
-space, and see and repair its documents. A method that is missing here needs an operator.
+Operators may call every method. Observers can see the cluster's status, but not the contents of documents. Owners can deploy
+the code of their space, and inspect and repair its documents. A method that is not listed requires an operator.
 
-The system document checks the role of a change again, because this gateway may be cut off.
+The system document checks the role again for each change, because this gateway may be partitioned and have stale roles.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from cluster.ids import DocumentId, Principal
 
 
 class Needs(enum.Enum):
-    """Who may call a method, besides operators."""
+    """The role that an admin method requires. Operators may call every method."""
 
     ANY_ROLE = enum.auto()
-    """Observers, and owners of any space: their commands have to find the right node."""
+    """Observers, and owners of any space, whose CLI commands need to find the right node."""
     OBSERVER = enum.auto()
     OWNER = enum.auto()
     """Owners of all spaces that the request names."""
     ANY_OWNER = enum.auto()
-    """Owners of any space. The node checks the rest, because the request does not name the space."""
+    """Owners of any space. The request does not name the space, so the node checks ownership."""
     OBSERVER_OR_OWNER = enum.auto()
     OPERATOR = enum.auto()
 
@@ -62,13 +62,13 @@ NEEDS: Final = {
     "RollbackSpace": Needs.OWNER,
     "RetryUpgrades": Needs.OWNER,
     "FundSpace": Needs.OPERATOR,
-    "GetUsage": Needs.OWNER,  # it names documents and users
+    "GetUsage": Needs.OWNER,  # the response names documents and users
     "ConfigureSpace": Needs.OWNER,
     "GetSpaceSettings": Needs.OBSERVER_OR_OWNER,
     "ListSpaces": Needs.OBSERVER,
     "GetSpace": Needs.OBSERVER_OR_OWNER,
     "GetBundle": Needs.ANY_OWNER,
-    "ListSpaceErrors": Needs.OWNER,  # the text of an error may quote a document
+    "ListSpaceErrors": Needs.OWNER,  # an error message may quote a document
     "ReadHistory": Needs.OWNER,
     "InspectDocument": Needs.OWNER,
     "RepairDocument": Needs.OWNER,
@@ -94,7 +94,7 @@ NEEDS: Final = {
 
 
 def check_role(access: Access, caller: str, method: str, request: dict[str, Any]) -> None:
-    """Raise PermissionDenied unless the caller may make this call. request: see `cluster.gateway.admin`."""
+    """Raise PermissionDenied unless the caller may make this call. `request` is a dictionary, as in `cluster.gateway.admin`."""
     who = Principal.parse(caller)
     if access.allows(who, Role.OPERATOR):
         return
@@ -115,13 +115,13 @@ def check_role(access: Access, caller: str, method: str, request: dict[str, Any]
             return
         missing = f"owner:{foreign[0]}" if foreign else "operator"
     raise PermissionDenied(
-        f"{caller} lacks the role {missing} for {method}; an operator can grant it: moot access grant {caller} {missing}",
+        f"{caller} needs the role {missing} for {method}; an operator can grant it: moot access grant {caller} {missing}",
         role=missing,
     )
 
 
 def _spaces_of(request: dict[str, Any]) -> list[str]:
-    """The spaces whose documents or code a request is about. Raises InvalidName."""
+    """The spaces whose documents or code a request accesses. Raises InvalidName."""
     named = [request.get("space") or ""]
     if request.get("document"):
         named.append(request["document"]["space"])

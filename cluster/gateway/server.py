@@ -1,7 +1,7 @@
-"""The port for clients: DocumentService, AdminService, health and reflection over gRPC, and documents over HTTP.
+"""The client port: DocumentService, AdminService, health and reflection over gRPC, and documents over HTTP.
 
-It knows nothing of shards, Raft or disks, only the Backend protocol. So the same code serves a node, a test's in-memory backend
-and a single-process development server.
+The gateway depends only on the `Backend` protocol, not on shards, Raft or storage. The same code therefore serves a node, an
+in-memory test backend and the single-process development server.
 """
 
 from __future__ import annotations
@@ -42,29 +42,34 @@ logger = logging.getLogger(__name__)
 
 
 class Client(Protocol):
-    """Somebody with an open session. since_s: when the client came or was last asked to leave, by the event loop's clock. peer:
-    the same for all that shares its connection.
+    """A client with an open session, which the gateway can ask to move to another gateway.
+
+    since_s: when the client connected or was last asked to move, by the event loop's clock.
+    peer: the client's address, which is the same for all sessions on one connection.
     """
 
     since_s: float
     peer: str
 
     def send_on(self, gateway: str) -> None:
-        """Ask the client to go on at another gateway."""
+        """Ask the client to move to another gateway."""
         ...
 
 
 class Gateway:
-    """A gRPC server over a backend. It can be started once.
+    """The server that exposes a backend to clients over gRPC, WebSockets and HTTP. It can be started only once.
 
-    host: listening beyond loopback needs an `identity` that authenticates; the insecure header is refused there.
-    also: further addresses of this machine, for a gateway without TLS. One that is taken is left out.
-    port: 0 takes a free one. clock_ms: Unix milliseconds, for the times in session identities. Never goes back.
-    grpc_server: has no effect. Programs of 0.2.0 may pass it.
-    tls: see `cluster.security.tls.gateway_context`. names: host names and IP addresses by which clients reach a gateway with
-    TLS; HTTP requests to others are refused. access: the newest decisions about access that the node knows.
-    surroundings: what each new session is told about the cluster. origins: of other sites whose pages may connect.
-    metrics: makes the application that shows them to observers of a secure cluster, if there is one.
+    host: the address to listen on. Beyond loopback, `identity` must authenticate, because the insecure header is rejected.
+    port: the port to listen on. 0 selects a free port.
+    also: additional local addresses, for a gateway without TLS. An address that is in use is skipped.
+    clock_ms: a non-decreasing Unix clock in milliseconds, for the timestamps in session IDs.
+    grpc_server: ignored. It is accepted for compatibility with 0.2.0.
+    tls: the TLS context (see `cluster.security.tls.gateway_context`).
+    names: with TLS, the host names and IP addresses by which clients reach the gateway. HTTP requests for others are rejected.
+    access: returns the newest access configuration that the node has.
+    dependencies: returns the cluster information that each new session receives.
+    origins: other origins whose pages may connect.
+    metrics: builds the application that serves metrics to the observers of a secure cluster, if any.
     """
 
     def __init__(
@@ -87,8 +92,8 @@ class Gateway:
         metrics: Callable[[], App] | None = None,
     ) -> None:
         if api_implementation.Type() == "python":
-            # The pure-Python parser recurses without a bound on nested messages (CVE-2025-4565). The compiled one has a bound.
-            raise ConfigurationInvalid("the compiled protobuf runtime is needed to read untrusted bytes")
+            # The pure-Python parser has no recursion limit for nested messages (CVE-2025-4565). The compiled one has.
+            raise ConfigurationInvalid("the compiled protobuf runtime is required to parse untrusted input")
         self._host = host
         self._port = port
         self._also = also
@@ -124,7 +129,7 @@ class Gateway:
         self._is_serving = False
 
     async def start(self) -> int:
-        """Listen. Returns the bound port. Raises Unavailable when the address cannot be bound."""
+        """Start listening, and return the bound port. Raises Unavailable if the address cannot be bound."""
         assert not self._is_serving, "a gateway starts once"
         try:
             port = await self._server.listen(
@@ -143,7 +148,7 @@ class Gateway:
             await self._server.listen_too(host, port)
         except OSError as error:
             logger.warning(
-                "clients are told %(host)s:%(port)d, where this node cannot listen: %(why)s",
+                "cannot listen on the advertised client address %(host)s:%(port)d: %(why)s",
                 log_event("announced_address_unusable", host=host, port=port, why=error.strerror or error),
             )
 
@@ -154,13 +159,13 @@ class Gateway:
 
     @property
     def clients(self) -> list[Client]:
-        """All whose sessions are open here."""
+        """All clients that have an open session on this gateway."""
         return [*self._documents.sessions, *self._documents.users, *self._http.pages]
 
     def spread(self, others: Sequence[tuple[str, int]], rules: SpreadRules = RULES) -> None:
-        """Ask some clients to go on at other gateways if this one serves clearly more. others: see `clients_to_move`.
+        """Ask some clients to move to other gateways if this one has clearly more than its share (see `clients_to_move`).
 
-        Workers stay: what they work on would be given to others.
+        Workers are not moved, because their leased asks would be reassigned.
         """
         working = {worker.peer for worker in self._documents.workers}
         since_ms = {client: math.inf if client.peer in working else client.since_s * 1000 for client in self.clients}
@@ -169,9 +174,7 @@ class Gateway:
             client.send_on(gateway)
 
     async def stop(self, grace_ms: int = 500) -> None:
-        """Report NOT_SERVING, send clients of sessions to other gateways, and stop. Calls that take longer than `grace_ms`
-        are cut.
-        """
+        """Report NOT_SERVING, redirect sessions to other gateways, and stop. Calls are aborted after `grace_ms`."""
         if not self._is_serving:
             return
         self._health.stop()

@@ -1,22 +1,21 @@
-"""Sessions: many operations and watches of a client over one stream. This is the fastest way to use the cluster.
+"""Sessions, which multiplex a client's operations and watches on one stream. They are the fastest way to use the cluster.
 
-The operations of a frame go to the backend in one submit. Everything that was delivered since the last write goes to the client
-in one frame. There is no coroutine, task or future for an operation.
+All operations in a frame go to the backend in one submit, and all events delivered since the last write go to the client in one
+frame. An operation needs no coroutine, task or future.
 
-`Session` knows no transport. It takes frames, and says when there are events to write: see `session_grpc.py`.
+`Session` is independent of the transport: it takes frames and signals when there are events to write (see `session_grpc.py`).
 
-A session can outlive its connection: `lost` leaves everything open, and the client goes on over the next connection. Nothing
-waits for it meanwhile. It sends again what was not answered, and opens its watches again where it was.
+A session can outlive its connection. `lost` leaves everything open, and the client resumes on a new connection. No events are
+buffered meanwhile: the client resends unanswered operations, and reopens its watches at their last positions.
 
 Invariants
-- What a stream can make the gateway hold is bounded: open operations (until their reply was passed on), watches and their
-  credit, and bytes that wait to be written. With many such bytes the stream is not to be read. With too many it ends with a
-  typed error.
-- Events are sent in the order in which the backend delivered them. Only a refusal made here may come earlier, because
-  its operation never reached the backend.
-- What a lost connection had asked for is never told to the next one.
+- A stream's memory use is bounded: its open operations (until their replies are sent), its watches and their credit, and its
+  queued output. Above one threshold of queued output the stream must not be read, and above another it ends with a typed error.
+- Events are sent in the order in which the backend delivered them. Only a local rejection may overtake them, because its
+  operation never reached the backend.
+- Responses to the requests of a lost connection are never sent on the next one.
 
-The client retries and numbers its commands; the document's session table recognises repeats. The gateway does neither.
+The client numbers and retries its commands, and the document's session table deduplicates them. The gateway does neither.
 """
 
 from __future__ import annotations
@@ -53,17 +52,18 @@ if TYPE_CHECKING:
 _encode = msgspec.json.encode
 
 Clock = Callable[[], int]
-"""Unix milliseconds."""
+"""Returns the Unix time in milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dependencies:
-    """What a client is told about the cluster. gateways: addresses of other nodes, where it can go on when this one fails.
+    """The information about the cluster that a gateway needs and passes on to its clients.
 
-    nodes: addresses of all nodes, dead ones too: their pages may connect here.
-    sites: origins whose pages may connect too, each with the only spaces that they may use.
-    logins: where people can log in.
-    has_page: whether some code of a space may have files that are for everybody.
+    gateways: the addresses of other nodes, to which clients can fail over.
+    nodes: the addresses of all nodes, including dead ones. Pages served by any of them may connect to this node.
+    sites: other origins whose pages may connect, each with the spaces that it may use.
+    logins: the identity providers for logins from web pages.
+    has_page: returns whether any code version of a space may have public files.
     """
 
     cluster_id: str = ""
@@ -75,24 +75,24 @@ class Dependencies:
 
 
 EVENT_OVERHEAD_BYTES: Final = 64
-"""Counted for an event beside its payload, for what it takes in memory and on the wire."""
+"""The memory and wire overhead that is counted for each event in addition to its payload."""
 OVERLOADED_RETRY_MS: Final = 50
 TAKING_MS: Final = 2_000
 TAKEN_PART: Final = 8
-"""A reader for whom too much waits is slow if it takes less than this part of `outgoing_bytes_max` within `TAKING_MS`."""
+"""A backlogged client is slow if it reads less than `outgoing_bytes_max / TAKEN_PART` within `TAKING_MS`."""
 STOPPING: Final = "STOPPING"
-"""Why a gateway sends all its clients away. The other reason is `cluster.session.spreading.BALANCING`."""
+"""The GoAway reason when a gateway shuts down. The other reason is `cluster.session.spreading.BALANCING`."""
 MOVING_S: Final = 5.0
-"""How long a client that was asked to go elsewhere is still served here. Pages try an address for three seconds."""
+"""How long a client is still served after it was asked to move. Pages try a new address for three seconds."""
 
 
 def goaway(reason: str, gateways: Sequence[str], retry_after_ms: int = 0) -> wire.SessionResponse:
-    """Tells a client to go on at one of these gateways."""
+    """Build the frame that redirects a client to one of these gateways."""
     return wire.SessionResponse(goaway=wire.GoAway(reason=reason, retry_after_ms=retry_after_ms, gateways=gateways))
 
 
 class _Watch:
-    """An open watch: its document, and how many bytes may be sent before the client grants more."""
+    """The gateway's record of an open watch: its document, and its remaining flow-control credit in bytes."""
 
     __slots__ = ("credit", "ending", "key", "space")
 
@@ -104,7 +104,7 @@ class _Watch:
 
 
 class Session:
-    """What a client has open, from the first frame to `close`."""
+    """The gateway's side of one client session: its open operations and watches, and its queue of outgoing events."""
 
     def __init__(self, backend: Backend, limits: Limits, caller: Caller, clock_ms: Clock) -> None:
         self._backend = backend
@@ -116,20 +116,20 @@ class Session:
         self._failed: Callable[[ClusterError], None]
         self._identity = b""
         self.takes_runs = False
-        """Whether the client understands runs of replies."""
+        """Whether the client supports run-encoded replies."""
         self._stream: Stream | None = None
         self._open: set[int] = set()
         self._watches: dict[int, _Watch] = {}
         self._ending = 0
-        """How many of the watches are ending. They count as open operations, and leave their place to other watches."""
+        """The number of watches that are ending. They count as open operations, but not toward `watches_max`."""
         self.left: set[int] = set()
-        """Operations and watches of a connection that was lost. A watch leaves this set when it is opened again."""
+        """The IDs of the operations and watches of a lost connection. A watch is removed when it is reopened."""
         self._outgoing: list[Reply | Delta] = []
         self._outgoing_bytes = 0
         self._much_since_ms = 0
-        """Since when more than `outgoing_bytes_max` waits, or when the reader was last found fast enough; 0 if less waits."""
+        """The start of the current measurement of the client's read rate, or 0 while output is within `outgoing_bytes_max`."""
         self._taken_bytes = 0
-        """That the reader took since then."""
+        """The bytes that the client has read since then."""
 
     def open(
         self,
@@ -139,11 +139,12 @@ class Session:
         failed: Callable[[ClusterError], None],
         proof: StreamToken | None = None,
     ) -> wire.SessionResponse:
-        """Begin over a connection, or go on over another one, with its first frame. Returns what the client is told first, see
-        `opened`. `take` has to follow, for the frame's operations.
+        """Start or resume the session from a connection's first frame, and return the `opened` response. Raises ClusterError.
 
-        arrived: called when there are events to write; it may be called while `take` runs. failed: called with the error with
-        which the connection has to end. Raises ClusterError.
+        The caller must then pass the frame to `take`, for its operations.
+
+        arrived: called when there are events to write, possibly from within `take`.
+        failed: called with an error that must end the connection.
         """
         if not first.HasField("open"):
             raise InvalidRequest("the first frame of a session must carry `open`")
@@ -156,7 +157,7 @@ class Session:
         return self.opened(dependencies, proof)
 
     def opened(self, dependencies: Dependencies, proof: StreamToken | None) -> wire.SessionResponse:
-        """What the client is told when the session begins, and after each newer token. proof: None without a token."""
+        """Build the response that is sent when the session opens and after each token renewal. `proof` is the token, if any."""
         limits, now_ms = self._limits, self._clock_ms()
         opened = wire.Opened(
             frame_bytes_max=limits.frame_bytes_max,
@@ -175,7 +176,7 @@ class Session:
         return wire.SessionResponse(opened=opened)
 
     def lost(self) -> None:
-        """The connection is gone. What it had open stays, for when the client goes on over another one."""
+        """Handle the loss of the connection. Operations and watches stay open, so that the client can resume."""
         self.left = {*self._open, *self._watches}
         waiting, self._outgoing, self._outgoing_bytes = self._outgoing, [], 0
         self._much_since_ms = 0
@@ -183,43 +184,43 @@ class Session:
             self._drops(event)
 
     def end_left(self, left: set[int]) -> None:
-        """End the watches that the client has not opened again. left: the set of the return whose time is over."""
+        """End the watches that the client has not reopened in time. `left` is the value of `self.left` when it reconnected."""
         if left is not self.left:
-            return  # the connection was lost once more, and the next return has time of its own
+            return  # the connection was lost again, and the next reconnect gets its own grace period
         ended = [self._end(watch) for watch in sorted(left & self._watches.keys()) if not self._watches[watch].ending]
         if ended and self._stream is not None:
             self._stream.submit(ended)
 
     def close(self) -> None:
-        """The client is done, and everything that it had open ends."""
+        """End the session, with all its operations and watches."""
         if self._stream is not None:
             self._stream.close()
             self._stream = None
         self._outgoing = []
-        self._arrived = self._failed = _nobody  # the connection and its session would keep each other
+        self._arrived = self._failed = _nobody  # break the reference cycle with the connection
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def _enter(self, request: wire.Open) -> None:
         check_identity("the session", request.session, self._clock_ms())
         if len(request.client_name.encode()) > CLIENT_NAME_BYTES_MAX:
-            raise TooLarge(f"a client name has at most {CLIENT_NAME_BYTES_MAX} bytes", limit="client_name_bytes_max")
+            raise TooLarge(f"the client name must be at most {CLIENT_NAME_BYTES_MAX} bytes", limit="client_name_bytes_max")
         self._identity = scoped_session(self._principal, request.session)
         self.takes_runs |= request.takes_runs
 
     def take(self, frame: wire.SessionRequest) -> None:
-        """Submit the operations of one frame in their order, and refuse invalid ones. Raises ClusterError to end the stream."""
+        """Submit a frame's operations in order, and reject the invalid ones. Raises ClusterError to end the stream."""
         if frame.HasField("open"):
             self._enter(frame.open)
         operations = frame.operations
         count = len(operations) + sum(max(1, len(run.payloads)) for run in frame.sends)
         if count > self._limits.operations_max:
             error = TooLarge(
-                f"a frame carries at most {self._limits.operations_max} operations, this one has {count}",
+                f"a frame may contain at most {self._limits.operations_max} operations, got {count}",
                 limit="operations_max",
             )
             if count > self._limits.open_operations_max:
-                raise error  # millions fit into a frame, and to refuse each would take a minute
+                raise error  # a frame can hold millions, and rejecting each would take a minute
             for identifier in [operation.id for operation in operations] + [id for run in frame.sends for id in _ids_of(run)]:
                 self._refuse(identifier, error)
             return
@@ -241,11 +242,12 @@ class Session:
                 self._unwatch(identifier, submitted)
                 continue
             if (identifier in open_operations or identifier in self._watches) and not self._is_back(identifier, kind):
-                # The client would take a refusal with this id for the reply to the other operation. So the stream ends.
+                # End the stream, because the client would mistake a rejection for the reply to the other operation with this
+                # ID.
                 raise InvalidRequest(f"operation id {identifier} is in use")
             try:
                 if kind is None:
-                    raise InvalidRequest("the operation says nothing of what is wanted")
+                    raise InvalidRequest("the operation has no request type")
                 if not 0 < identifier <= NUMBER_MAX:
                     raise InvalidRequest(f"operation id {identifier} is 0 or too large")
                 if len(open_operations) >= open_max and identifier not in self._watches:
@@ -264,7 +266,7 @@ class Session:
                 open_operations.add(identifier)
             except ClusterError as error:
                 if identifier in self._watches:
-                    submitted.append(self._end(identifier))  # it was open before, with what was valid then
+                    submitted.append(self._end(identifier))  # the watch is still open from the previous connection
                 self._refuse(identifier, error)
         for run in frame.sends:
             submitted += self._take_run(run)
@@ -278,7 +280,7 @@ class Session:
             self._grant(grant.id, grant.grant.credit_bytes)
 
     def _take_run(self, run: wire.SendRun) -> list[Operation]:
-        """The operations of a run. Refuses those that cannot be submitted. Raises InvalidRequest to end the stream."""
+        """Expand a run into operations, and reject those that cannot be submitted. Raises InvalidRequest to end the stream."""
         ids = _ids_of(run)
         open_operations = self._open
         if not open_operations.isdisjoint(ids) or (self._watches and not self._watches.keys().isdisjoint(ids)):
@@ -306,13 +308,13 @@ class Session:
     def _too_many_open(self) -> Overloaded:
         most = self._limits.open_operations_max
         return Overloaded(
-            f"{most} operations of this session wait for their reply",
+            f"at most {most} operations per session may await a reply",
             retry_after_ms=OVERLOADED_RETRY_MS,
             limit="open_operations_max",
         )
 
     def _is_back(self, identifier: int, kind: str | None) -> bool:
-        """Whether this opens a watch again that a lost connection had."""
+        """Whether this request reopens a watch of a lost connection."""
         watch = self._watches.get(identifier)
         return kind == "watch" and identifier in self.left and watch is not None and not watch.ending
 
@@ -320,7 +322,7 @@ class Session:
         before = self._watches.get(request.id)
         if before is None and len(self._watches) - self._ending >= self._limits.watches_max:
             raise TooLarge(
-                f"a session has at most {self._limits.watches_max} watches: end one, or open another session",
+                f"at most {self._limits.watches_max} watches per session are allowed: close one, or open another session",
                 limit="watches_max",
             )
         self._caller.check(request.document.space)
@@ -330,7 +332,7 @@ class Session:
         operation = watch_operation(request.document, resume, watch.credit_bytes, self._principal, self._limits, *given)
         operation.id = request.id
         if before is not None and (before.space, before.key) != (operation.space, operation.key):
-            raise InvalidRequest(f"the id {request.id} is of a watch of {before.space}/{before.key}")
+            raise InvalidRequest(f"id {request.id} already belongs to a watch on {before.space}/{before.key}")
         self.left.discard(request.id)
         self._watches[request.id] = _Watch(operation.space, operation.key, operation.credit)
         return operation
@@ -348,7 +350,7 @@ class Session:
     def _unwatch(self, identifier: int, submitted: list[Operation]) -> None:
         watch = self._watches.get(identifier)
         if watch is None and identifier not in self._open:
-            self._put([Reply(identifier)])  # the watch ended while this request was on its way
+            self._put([Reply(identifier)])  # the watch ended while this request was in flight
             return
         if watch is None or (watch.ending and identifier not in self.left):
             raise InvalidRequest(f"no watch with id {identifier} is open")
@@ -357,7 +359,7 @@ class Session:
             submitted.append(self._end(identifier))
 
     def _end(self, identifier: int) -> Operation:
-        """What ends an open watch."""
+        """Mark a watch as ending, and return the operation that ends it."""
         watch = self._watches[identifier]
         self._ending += not watch.ending
         watch.ending = True
@@ -365,7 +367,7 @@ class Session:
         return unwatch_operation(identifier, watch.space, watch.key, self._principal)
 
     def _forget(self, identifier: int) -> None:
-        """A watch has ended, if this is one."""
+        """Remove a watch that has ended. Does nothing if the ID is not a watch."""
         watch = self._watches.pop(identifier, None)
         if watch is not None and watch.ending:
             self._ending -= 1
@@ -373,7 +375,7 @@ class Session:
     def _grant(self, identifier: int, credit_bytes: int) -> None:
         watch = self._watches.get(identifier)
         if watch is None or watch.ending:
-            return  # the watch ended while the grant was on its way
+            return  # the watch ended while the grant was in flight
         credit = min(credit_bytes, self._limits.watch_credit_bytes_max - watch.credit)
         if credit > 0:
             watch.credit += credit
@@ -387,7 +389,7 @@ class Session:
 
     @property
     def crowded(self) -> bool:
-        """Whether so much waits to be written that the stream is not to be read."""
+        """Whether so much output is queued that the transport must stop reading."""
         return self._outgoing_bytes > self._limits.outgoing_bytes_pause
 
     @property
@@ -397,22 +399,22 @@ class Session:
 
     @property
     def idle(self) -> bool:
-        """Whether nothing is open or waits to be written."""
+        """Whether the session has no open operations, watches or queued output."""
         return not self._open and not self._watches and not self._outgoing
 
     def awaits(self, identifier: int) -> bool:
-        """Whether the reply to this operation has not been taken yet."""
+        """Whether the reply to this operation has not been dequeued yet."""
         return identifier in self._open
 
     @property
     def outgoing_bytes(self) -> int:
-        """How much waits to be written."""
+        """The size of the queued output."""
         return self._outgoing_bytes
 
     def take_events(self, taken: int = 0) -> tuple[list[Reply | Delta], int]:
-        """The events for the next frame, and what to tell `written` when it has left. Empty if nothing waits.
+        """Dequeue the events for the next frame, and return them with the size to pass to `written` after the write.
 
-        taken: how many bytes others have in this frame. Then it may be empty for lack of room, too.
+        taken: the bytes that other sessions already occupy in the frame. If it is not 0, no event may fit.
         """
         size_max = self._limits.response_frame_bytes - taken
         open_operations = self._open
@@ -437,27 +439,27 @@ class Session:
             size += event_size
             end += 1
         events = self._outgoing
-        self._outgoing = events[end:]  # mostly empty
+        self._outgoing = events[end:]  # usually empty
         if self._outgoing:
             del events[end:]
         return events, size
 
     def written(self, size: int) -> None:
-        """A frame with so many bytes of events has left."""
+        """Record that a frame with `size` bytes of events has been written."""
         self._outgoing_bytes -= size
         self._taken_bytes += size
         if self._outgoing_bytes <= self._limits.outgoing_bytes_max:
             self._much_since_ms = 0
 
     def _deliver(self, batch: list[Reply | Delta]) -> None:
-        """Take everything that one turn of the backend produced for this stream. Never blocks."""
+        """Queue the events that one turn of the backend produced for this stream. Never blocks."""
         if self.left:
             batch = [event for event in batch if not self._drops(event)]
         if batch:
             self._put(batch)
 
     def _drops(self, event: Reply | Delta) -> bool:
-        """Whether this is for a connection that was lost. What it ends has ended all the same."""
+        """Whether an event belongs to a lost connection and must be dropped. It still ends its operation or watch."""
         identifier = event.id if isinstance(event, Reply) else event.watch
         if identifier not in self.left:
             return False
@@ -476,7 +478,7 @@ class Session:
             self._outgoing = []
             self._failed(
                 Overloaded(
-                    f"more than {self._limits.outgoing_bytes_max} bytes wait, and this reader takes them too slowly",
+                    f"the client is reading too slowly: more than {self._limits.outgoing_bytes_max} bytes are queued",
                     retry_after_ms=OVERLOADED_RETRY_MS,
                     limit="outgoing_bytes_max",
                 )
@@ -485,7 +487,10 @@ class Session:
             self._arrived()
 
     def _is_slow(self) -> bool:
-        """Whether the reader is to blame that too much waits. One turn can bring more than any reader takes until the next."""
+        """Whether the backlog is due to a slow client.
+
+        A single turn can queue more than any client reads before the next one.
+        """
         now_ms, most = self._clock_ms(), self._limits.outgoing_bytes_max
         if self._outgoing_bytes > max(BURST_BYTES_MAX, most):
             return True
@@ -497,7 +502,7 @@ class Session:
 
 
 def _size_of(event: Reply | Delta) -> int:
-    """About how many bytes an event has in a frame. A refusal may carry more than any answer."""
+    """The approximate size of an event in a frame. A failure can be larger than any successful reply."""
     size = EVENT_OVERHEAD_BYTES + (len(event.payload) if isinstance(event, Reply) else event.credit_bytes)
     if (failure := event.failure) is not None:
         size += sum(len(text.encode(errors="replace")) for text in (failure.message, *failure.details.values()))
@@ -505,7 +510,7 @@ def _size_of(event: Reply | Delta) -> int:
 
 
 def _nobody(*_: object) -> None:
-    """Hears what a session tells after its end."""
+    """A no-op that replaces the callbacks of a closed session."""
 
 
 def _ids_of(run: wire.SendRun) -> range:

@@ -1,4 +1,4 @@
-"""A session over a bidirectional stream of gRPC, with one task that reads and one that writes."""
+"""A session over a bidirectional gRPC stream, with one reader task and one writer task."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from cluster.v1 import documents_pb2 as wire
 
 
 class GrpcSession(GrpcStream):
-    """One stream. `run` serves it from the first frame to the end."""
+    """The gRPC transport of one client session. `run` serves the stream from its first frame to its end."""
 
     def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamToken | None) -> None:
         super().__init__(entrance.limits, call)
@@ -28,15 +28,15 @@ class GrpcSession(GrpcStream):
         self._dependencies = entrance.dependencies
         self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
         self._backlog = call.backlog if isinstance(call, LinedCall) else None
-        """If the caller has no account."""
+        """The response budget, if the caller has no account."""
         self._throttle = None if self._backlog is None else AnonymousSessionThrottle(self._session, self._backlog)
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
-        """Sends the client elsewhere, and is not written yet."""
+        """A GoAway that has not been written yet."""
         self._renewed = False
-        """Whether the client has sent a newer token, and was not told yet when that expires."""
+        """Whether the client has renewed its token and has not yet been sent the new expiry time."""
         self.since_s = self._loop.time()
-        """When the client came, or was last asked to go elsewhere."""
+        """When the client connected or was last asked to move."""
 
     async def run(self) -> None:
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""
@@ -46,7 +46,7 @@ class GrpcSession(GrpcStream):
             await self._serve(first)
 
     async def _greet(self, opened: wire.SessionResponse) -> None:
-        """Write the first frame, before any request can end the stream."""
+        """Write the `opened` response before any request can end the stream."""
         try:
             async with asyncio.timeout(self._limits.write_timeout_ms / 1000):
                 await self._call.write(opened)
@@ -60,7 +60,7 @@ class GrpcSession(GrpcStream):
         try:
             await asyncio.wait([*tasks, self._ended], return_when=asyncio.FIRST_COMPLETED)
             if not self._ended.done() and tasks[0].done() and tasks[0].exception() is None:
-                # The client sends nothing more. Write what it still waits for, then end the stream.
+                # The client has half-closed. Write its outstanding responses, then end the stream.
                 await asyncio.wait([tasks[1], self._ended], return_when=asyncio.FIRST_COMPLETED)
         finally:
             for task in tasks:
@@ -71,12 +71,12 @@ class GrpcSession(GrpcStream):
         self._raise_error_of(tasks)
 
     def leave(self, reason: str) -> None:
-        """Tell the client to use another gateway, and end the stream when that is written."""
+        """Redirect the client to other gateways, and end the stream once the GoAway is written."""
         self._goodbye = goaway(reason, self._dependencies().gateways)
         self._end_soon()
 
     def send_on(self, gateway: str) -> None:
-        """Ask the client to go on at another gateway. It has a moment to find its way there."""
+        """Ask the client to move to another gateway, and end the stream after a grace period."""
         self.since_s = self._loop.time()
         self._goodbye = goaway(BALANCING, [gateway])
         self._arrived.set()
@@ -131,7 +131,7 @@ class GrpcSession(GrpcStream):
                     break
                 frame = wire.SessionResponse()
                 encode_events(frame, events, runs=session.takes_runs)
-                del events  # or a large view is here three times while the client does not read
+                del events  # otherwise a large view is held three times while the client is not reading
                 if self._throttle is not None:
                     self._throttle.count()
                 await self._write_frame(frame)

@@ -1,14 +1,14 @@
-"""Sessions of many users over one stream of gRPC, for applications that act for them.
+"""Multiplexes the sessions of many users on one gRPC stream, for applications that act on their behalf.
 
-One task reads and one writes for all. A user has no task, and one who does nothing costs only memory. All that waits for users
-leaves in as few frames as their limit allows, and they take turns.
+One reader task and one writer task serve all users, so an idle user costs only memory. Queued events are packed into as few
+frames as the size limit allows, in round-robin order across users.
 
 Invariants
-- A user is proven like the caller of a stream of their own, and never gets what is for another one.
-- An error of a user ends the session of that user alone.
-- What a user can make the gateway hold is bounded as on a stream of their own. One for whom much waits is not heard meanwhile,
-  and the others are. Only when too much waits for all together is the stream not read.
-- Numbers of users rise. So what was on its way when a session ended is never taken for somebody else's.
+- Each user is authenticated as on a dedicated stream, and never receives another user's events.
+- A user's error ends only that user's session.
+- A user's memory use is bounded as on a dedicated stream. The requests of a backlogged user are deferred while the others
+  continue. The gateway stops reading the stream only if the total backlog is too large.
+- User numbers increase, so a message that was in flight when a session ended is never attributed to another user.
 """
 
 from __future__ import annotations
@@ -40,15 +40,21 @@ from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
 
 TURN_S: Final = 0.005
-"""A frame is taken for so long at a time. Then others have their turn."""
+"""How long the reader processes a frame before it yields to the event loop."""
 WRAPPING_BYTES: Final = 64
-"""At most, around what a user sends. So the largest request of a user fits into a frame."""
+"""The maximum overhead of the envelope around a user's request.
+
+It is reserved so that the largest request fits into a frame.
+"""
 
 MessageT = TypeVar("MessageT", bound=Message)
 
 
 class SharedUser:
-    """The session of one user. number: by which the client calls it."""
+    """The session of one user on a gRPC stream that many users share.
+
+    number: the ID that the client assigned to the user.
+    """
 
     __slots__ = (
         "_greeting",
@@ -73,33 +79,33 @@ class SharedUser:
         self.number = number
         self.peer = stream.peer
         self.since_s = now_s
-        """When the user came, or was last asked to go elsewhere."""
+        """When the user connected or was last asked to move."""
         self._session: Session | None = None
         self._proof: StreamToken | None = None
         self._held: deque[bytes] = deque()
-        """Requests that came while much waited for this user."""
+        """Requests that were deferred while this user was backlogged."""
         self._held_bytes = 0
         self.counted_bytes = 0
-        """How much of what the stream holds is for this user."""
+        """This user's share of the stream's buffered bytes."""
         self.is_queued = False
-        """Whether the stream knows that there is something to write."""
+        """Whether this user is in the stream's write queue."""
         self._sent_bytes = 0
-        """Of events in the present frame."""
+        """The bytes of this user's events in the current frame."""
         self._greeting: wire.SessionResponse | None = None
         self.goodbye: wire.SessionResponse | None = None
-        """Sends the user elsewhere."""
+        """A GoAway that has not been written yet."""
         self._is_leaving = False
-        """Whether the session ends when all that waits is written."""
+        """Whether the session ends once its queued output is written."""
         self.failure: Failure | None = None
-        """Why the session has ended."""
+        """The error that ended the session."""
 
     def open(self, part: wire.UserRequest) -> None:
-        """Find out who this is, and begin. Raises ClusterError."""
+        """Authenticate the user and open the session. Raises ClusterError."""
         stream, at = self._stream, self._stream.entrance
         shown = ((TOKEN_METADATA, part.authorization), (PRINCIPAL_METADATA, part.principal))
         caller, self._proof = proven(at.identity, self.peer, [each for each in shown if each[1]], self.end)
         if not has_account(at.identity, caller):
-            raise PermissionDenied("only users with an account share a stream: call `Session`")
+            raise PermissionDenied("anonymous users cannot share a stream: call `Session` instead")
         stream.prove()
         session = self._session = Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
         self._greet(session.open(part.request, at.dependencies(), self._arrived, self.end, self._proof))
@@ -113,16 +119,16 @@ class SharedUser:
         self._stream.wake(self)
 
     def take(self, request: wire.SessionRequest) -> None:
-        """Take a request, now or when less waits for this user. Raises ClusterError."""
+        """Process a request, or defer it while this user is backlogged. Raises ClusterError."""
         session = self._session
         assert session is not None
         if self._held or session.crowded:
-            held = request.SerializeToString()  # the request itself would keep the whole frame
+            held = request.SerializeToString()  # the parsed request would keep the whole frame alive
             self._held.append(held)
             self._held_bytes += len(held)
             if self._held_bytes > self._stream.limits_of_users.frame_bytes_max:
                 raise Overloaded(
-                    "this user sends more while too much waits to be read",
+                    "this user sent too many requests without reading the responses",
                     retry_after_ms=OVERLOADED_RETRY_MS,
                     limit="outgoing_bytes_pause",
                 )
@@ -134,7 +140,7 @@ class SharedUser:
         session.take(request)
 
     def fill(self, frame: wire.SessionsResponse, taken: int) -> int:
-        """Add what waits to a frame that has `taken` bytes. Returns how many it has then. It may lack room for some events."""
+        """Add as many queued events as fit to a frame that already has `taken` bytes, and return its new size."""
         session = self._session
         if self.failure is None and session is not None:
             if self._greeting is not None:
@@ -153,7 +159,7 @@ class SharedUser:
                 taken += self._tell(frame, self.goodbye)
                 self.goodbye = None
             if self._is_leaving:
-                self.failure = failure_of(Unavailable("this gateway has sent the user elsewhere"))
+                self.failure = failure_of(Unavailable("this gateway redirected the user to another gateway"))
         if self.failure is not None:
             part = frame.users.add()
             part.user = self.number
@@ -167,11 +173,11 @@ class SharedUser:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether events wait to be written."""
+        """Whether events are queued."""
         return self.failure is None and self._session is not None and self._session.waiting
 
     def written(self) -> None:
-        """The frame has left. What was held can be taken."""
+        """Record that the frame has been written, and process the deferred requests."""
         session = self._session
         if session is None:
             return
@@ -187,11 +193,11 @@ class SharedUser:
 
     @property
     def held_bytes(self) -> int:
-        """How much the gateway holds for this user."""
+        """The bytes that the gateway buffers for this user."""
         return self._held_bytes + self._session.outgoing_bytes if self._session is not None else 0
 
     def send_on(self, gateway: str) -> None:
-        """Ask the user to go on at another gateway. There is a moment to find the way there."""
+        """Ask the user to move to another gateway, and end the session after a grace period."""
         loop = asyncio.get_running_loop()
         self.since_s = loop.time()
         self.goodbye = goaway(BALANCING, [gateway])
@@ -199,22 +205,22 @@ class SharedUser:
         loop.call_later(MOVING_S, self.leave)
 
     def leave(self) -> None:
-        """End the session when all that waits is written."""
+        """End the session once its queued output is written."""
         self._is_leaving = True
         self._arrived()
 
     def end(self, error: ClusterError) -> None:
-        """End the session with this error. The backend may be delivering, so what is open is closed later."""
+        """End the session with this error. Closing is deferred, because the backend may be delivering events."""
         self.fail(failure_of(error))
 
     def fail(self, failure: Failure) -> None:
-        """The same with the failure."""
+        """Like `end`, for a `Failure`."""
         if self.failure is None:
             self.failure = failure
             self._arrived()
 
     def close(self) -> None:
-        """Everything that the user had open ends."""
+        """End all of the user's operations and watches."""
         if self._proof is not None:
             self._proof.close()
         if self._session is not None:
@@ -223,7 +229,10 @@ class SharedUser:
 
 
 class SharedStream(GrpcStream):
-    """One stream. everybody: all users of shared streams at this gateway."""
+    """A gRPC stream that multiplexes the sessions of many users.
+
+    everybody: the users of all shared streams on this gateway.
+    """
 
     def __init__(self, entrance: Entrance, call: Call, everybody: set[SharedUser]) -> None:
         super().__init__(entrance.limits, call)
@@ -232,15 +241,15 @@ class SharedStream(GrpcStream):
         self._everybody = everybody
         self._users: dict[int, SharedUser] = {}
         self._last = 0
-        """The highest number of a user so far."""
+        """The highest user number so far."""
         self._queue: deque[SharedUser] = deque()
-        """Those for whom there is something to write."""
+        """The users that have output to write."""
         self._held_bytes = 0
         self._is_proven = False
         self._empty = self._await_users()
 
     def _await_users(self) -> asyncio.TimerHandle:
-        nobody = InvalidRequest("no user has opened a session in time")
+        nobody = InvalidRequest("timed out waiting for a user to open a session")
         return self._loop.call_later(self._limits.open_timeout_ms / 1000, self._end, nobody)
 
     async def run(self) -> None:
@@ -257,7 +266,7 @@ class SharedStream(GrpcStream):
         self._raise_error_of(tasks)
 
     def leave(self, reason: str) -> None:
-        """Tell all users to use another gateway, and end the stream when that is written."""
+        """Redirect all users to other gateways, and end the stream once the GoAways are written."""
         self._leaving = True
         told = goaway(reason, self.entrance.dependencies().gateways)
         for user in self._users.values():
@@ -266,7 +275,7 @@ class SharedStream(GrpcStream):
         self._arrived.set()
 
     def prove(self) -> None:
-        """A user has an account. Until then the server holds little of what comes."""
+        """Mark the stream as authenticated, which lifts the transport's limit on buffered input."""
         if not self._is_proven:
             self._call.prove()
         self._is_proven = True
@@ -296,30 +305,30 @@ class SharedStream(GrpcStream):
         user = self._users.get(number)
         if user is None:
             if number <= self._last and not opens:
-                return  # it was on its way when the session ended
+                return  # the request was in flight when the session ended
             user = self._users[number] = SharedUser(self, number, self._loop.time())
             self._empty.cancel()
             self.attempt(user, partial(self._open, user), part)
         elif part.done:
             self._forget(user)
         elif opens:
-            user.end(InvalidRequest(f"the user {number} has a session"))
+            user.end(InvalidRequest(f"user {number} already has a session"))
         elif user.failure is None:
             self.attempt(user, user.take, part.request)
 
     def _open(self, user: SharedUser, part: wire.UserRequest) -> None:
         if user.number <= self._last:
-            raise InvalidRequest(f"numbers of users begin at 1 and rise, and {user.number} does not")
+            raise InvalidRequest(f"user numbers must start at 1 and increase, got {user.number}")
         self._last = user.number
         if len(self._users) > self._limits.users_max:
-            raise _too_many(f"a stream has at most {self._limits.users_max} users", "users_max")
+            raise _too_many(f"at most {self._limits.users_max} users per stream are allowed", "users_max")
         if len(self._everybody) >= self._limits.calls_max:
-            raise _too_many(f"this gateway serves {self._limits.calls_max} users of shared streams", "calls_max")
+            raise _too_many(f"this gateway is at its limit of {self._limits.calls_max} users of shared streams", "calls_max")
         user.open(part)
         self._everybody.add(user)
 
     def attempt(self, user: SharedUser, take: Callable[[MessageT], None], message: MessageT) -> None:
-        """Take something from a user. An error ends the session of that user."""
+        """Process a user's message. An error ends only that user's session."""
         try:
             take(message)
         except ClusterError as error:
@@ -330,7 +339,7 @@ class SharedStream(GrpcStream):
             user.fail(internal_failure(error, "Sessions"))
 
     def _forget(self, user: SharedUser) -> None:
-        """The session of a user is over."""
+        """Close and remove a user's session."""
         if self._users.pop(user.number, None) is None:
             return
         user.close()
@@ -342,7 +351,7 @@ class SharedStream(GrpcStream):
     # -- responses ---------------------------------------------------------------------------------------------------
 
     def wake(self, user: SharedUser) -> None:
-        """There is something to write for this user."""
+        """Schedule a write for this user."""
         self.count(user)
         if not user.is_queued:
             user.is_queued = True
@@ -350,7 +359,7 @@ class SharedStream(GrpcStream):
             self._arrived.set()
 
     def count(self, user: SharedUser) -> None:
-        """What the gateway holds for this user has changed."""
+        """Update the stream's total after this user's buffered bytes have changed."""
         held_bytes = user.held_bytes
         self._held_bytes += held_bytes - user.counted_bytes
         user.counted_bytes = held_bytes
@@ -369,7 +378,7 @@ class SharedStream(GrpcStream):
                 self._drained.set()
 
     def _fill(self, frame: wire.SessionsResponse) -> list[SharedUser]:
-        """Write what waits for the users into a frame, in turn, as far as it fits. Returns whose."""
+        """Fill a frame with queued output in round-robin order, and return the users that were served."""
         users: list[SharedUser] = []
         size, size_max = 0, self._limits.response_frame_bytes
         while self._queue and size < size_max:

@@ -1,6 +1,6 @@
-"""The token behind an open stream. Its client renews it inside the stream, and without a valid one the stream ends.
+"""The token that authenticates an open stream. The client renews it in-band, and the stream ends without a valid one.
 
-Invariant: a stream belongs to one caller, whoever's tokens come later.
+Invariant: a stream belongs to the same caller throughout, regardless of which tokens are presented later.
 """
 
 from __future__ import annotations
@@ -21,11 +21,15 @@ Lost = Callable[[ClusterError], None]
 """Ends a stream with an error."""
 
 AHEAD_MS: Final = 1_000
-"""Up to here clients are told the exact end of their token. By that, streams of one client see that they have the same."""
+"""Up to this clock skew, clients get their token's exact expiry, by which a client's streams recognize that they share a token.
+"""
 
 
 def proven(identity: Identity, peer: str, metadata: Metadata, lost: Lost) -> tuple[Caller, StreamToken | None]:
-    """Who opens a session. In a secure cluster the session ends with the proof. Raises what `Identity.authenticate` raises."""
+    """Authenticate the caller that opens a session. In a secure cluster, the session ends when the token becomes invalid.
+
+    Propagates errors from `Identity.authenticate`.
+    """
     if not isinstance(identity, TokenIdentity):
         return identity.authenticate(peer, metadata), None
     proof = StreamToken(identity, peer, metadata, lost)
@@ -33,7 +37,12 @@ def proven(identity: Identity, peer: str, metadata: Metadata, lost: Lost) -> tup
 
 
 class StreamToken:
-    """lost: called once, when the proof does not count any more. Raises what `TokenIdentity.authenticate` raises."""
+    """The token of one open stream, which ends the stream when it expires or is revoked.
+
+    The constructor authenticates the caller, and propagates errors from `TokenIdentity.authenticate`.
+
+    lost: called once, when the token becomes invalid.
+    """
 
     def __init__(self, identity: TokenIdentity, peer: str, metadata: Metadata, lost: Lost) -> None:
         self._identity = identity
@@ -52,35 +61,36 @@ class StreamToken:
         return caller
 
     def expires_ms(self, told_ms: int) -> int:
-        """When the client needs a newer token. told_ms: the time that it is told, by which it reckons what is left. That stays
-        ahead of the clocks if one of them ever was.
+        """When the client needs a new token, on the clock that is reported to it.
+
+        told_ms: the current time on that clock, which never goes back and therefore stays ahead after any forward clock jump.
         """
         ahead_ms = told_ms - self._identity.now_ms()
         return self._proof.token.expires_s * 1000 + (ahead_ms if ahead_ms > AHEAD_MS else 0)
 
     def renew(self, token: str) -> None:
-        """Go on with a newer token of the same caller. Raises Unauthenticated; the stream has to end then.
+        """Replace the token with a newer one for the same caller. Raises Unauthenticated, which must end the stream.
 
-        If the token only does not count yet, the old one does, and before it expires the client sends another one.
+        If the new token is merely not valid yet, the old one stays in use, and the client sends another before it expires.
         """
         user = self._proof.user
         try:
             caller = self._take([("authorization", f"Bearer {token}"), *([("moot-principal", user)] if user else [])])
         except Unavailable:
-            return  # nobody knows its key yet
+            return  # the signing key has not been fetched yet
         except Unauthenticated as error:
             if error.details.get("cause") in PASSING_WITH_SOURCE:
                 return
             raise
         if caller != self.caller:
-            why = f"the new token is not one of {self.caller.principal}, or for other spaces"
+            why = f"the new token must be for {self.caller.principal} and for the same spaces"
             raise Unauthenticated(why, cause="principal")
 
     def judge(self) -> None:
-        """End the stream if the cluster has decided that its token does not count any more."""
+        """End the stream if a change of the access configuration has invalidated its token."""
         try:
             if self._identity.judge(self._proof) != self.caller:
-                self._end(Unavailable("what this token is for has changed; open the stream again"))
+                self._end(Unavailable("the spaces that this token may use have changed: reopen the stream"))
         except ClusterError as error:
             self._end(error)
 
@@ -88,12 +98,12 @@ class StreamToken:
         self._end(TokenExpired())
 
     def _end(self, why: ClusterError) -> None:
-        """Once: whoever serves the stream may need a while to end it, and must not be told again meanwhile."""
+        """Report the loss exactly once. The stream may take a while to end, and must not be notified again meanwhile."""
         self.close()
         self._lost(why)
 
     def close(self) -> None:
-        """The stream has ended."""
+        """Stop tracking the token, because its stream has ended."""
         self._identity.streams.discard(self)
         if self._timer is not None:
             self._timer.cancel()

@@ -1,7 +1,8 @@
-"""Who calls, in a secure cluster: callers prove it by a token, from everywhere.
+"""Authentication in a secure cluster, where every caller presents a token, even on loopback.
 
-Plain clusters believe the header `moot-principal` on loopback. Here only a delegate may send it, beside its own token: it names
-the user for whom the delegate acts. All others are refused, because proxies and sidecars call from loopback too.
+A plain cluster trusts the `moot-principal` header on loopback. Here only a delegate may send it, together with its own token,
+to name the user for whom it acts. The header is rejected from all other callers, because proxies and sidecars also use
+loopback.
 """
 
 from __future__ import annotations
@@ -23,27 +24,33 @@ if TYPE_CHECKING:
 TOKEN_METADATA: Final = "authorization"
 SCHEME: Final = "bearer"
 MISSING: Final = "missing"
-"""The cause of a refusal when no proof was given."""
+"""The `cause` of an authentication error when the caller presented no credentials."""
 NOBODY: Final = "nobody@moot"
-"""Asks for files that are for everybody. No document admits it, because none is asked."""
+"""The principal for reading public files. No document admits it, and those reads do not run a document."""
 PAGE_TOKEN_S: Final = 3_600
-"""The longest life of the token that a page gets from a node."""
+"""The maximum lifetime of a token that a node issues to a page."""
 VISIT_S: Final = 30 * 86_400
-"""How long a page without a proof may stay. Then it comes again."""
+"""How long an anonymous page can stay connected before it must reconnect."""
 
 Metadata = Iterable[tuple[str, str | bytes]]
 
 
 class Proof(NamedTuple):
-    """What a caller has shown. user: for whom it wants to act; empty for itself."""
+    """The verified credentials that a caller presented.
+
+    user: the user for whom the caller wants to act, or empty if it acts as itself.
+    """
 
     token: Token
     user: str = ""
 
 
 class TokenIdentity:
-    """Reads `authorization: Bearer TOKEN`. access: the newest decisions about access that this node knows. signer: makes the
-    tokens of pages. removed: names of authorities that an operator has removed.
+    """The `Identity` of a secure cluster, which authenticates callers by `authorization: Bearer TOKEN`.
+
+    access: returns the newest access configuration that this node has.
+    signer: signs the tokens that are issued to pages.
+    removed: returns the names of the authorities that an operator has removed.
     """
 
     def __init__(
@@ -61,28 +68,27 @@ class TokenIdentity:
         self._removed = removed
         self._clock_s = clock_s
         self.streams: set[StreamToken] = set()
-        """Those that are open."""
+        """The tokens of all open streams."""
         self._known_access: Access | None = None
         self._authorities: dict[str, frozenset[str]] = {}
-        """Those of `_known_access`, because this is asked for every call, with the spaces where their users are heard at all;
-        everywhere if there are none.
-        """
+        """The spaces to which each authority's users are restricted (empty means all), cached from `_known_access`."""
         self._anyone, self._open_spaces = "", frozenset[str]()
-        """Who comes without a token, and where."""
+        """The anonymous principal, and the spaces that allow anonymous access."""
         self._revoked: dict[str, int] = {}
-        """Until when tokens of these principals were made that do not count any more, Unix seconds."""
+        """For each principal, the Unix time in seconds up to which its issued tokens are revoked."""
         self._delegates: dict[str, frozenset[str]] = {}
-        """The authorities for whose users these principals may act."""
+        """For each delegate, the authorities for whose users it may act."""
         self._with_role = frozenset[str]()
 
     def authenticate(self, peer: str, metadata: Metadata) -> Caller:
-        """The caller. Raises Unauthenticated; `cause` in its details names what is wrong. Raises Unavailable if that is not
-        known at the moment.
+        """Return the caller.
+
+        Raises Unauthenticated, whose detail `cause` names the fault, or Unavailable if the token cannot be verified right now.
         """
         return self.examine(peer, metadata)[0]
 
     def anyone_in(self, space: str, peer: str) -> str:
-        """Who asks for a page of this space without a token: `anyone@public`, or empty if the cluster lets nobody in so."""
+        """The principal for a request without a token, such as `anyone@public`. Empty if the space has no anonymous access."""
         self.learn()
         if space not in self._open_spaces:
             return ""
@@ -90,31 +96,35 @@ class TokenIdentity:
         return self._anyone
 
     def is_anyone(self, principal: str) -> bool:
-        """Whether this stands for all who have no token."""
+        """Whether the principal stands for callers without a token."""
         return principal in (self._anyone, NOBODY)
 
     def check_account(self, peer: str, metadata: Metadata) -> None:
-        """Raises what `authenticate` raises, and Unauthenticated for `anyone`. The audit log has no line of it."""
+        """Like `authenticate`, but also raises Unauthenticated for `anyone`, and writes nothing to the audit log."""
         if self.is_anyone(self.caller_of(self._proven(peer, metadata)).principal):
-            _refuse(MISSING, "whoever has no account may send little here: a token of a user is needed")
+            _refuse(MISSING, "the message is too large for an anonymous caller: a user's token is required")
 
     def page_token(self, peer: str, metadata: Metadata, space: str) -> str:
-        """A token for the same principal that is good for one space only, and no longer than the given one. Raises
-        Unauthenticated, or PermissionDenied if the given one is for other spaces, or of a delegate: the new one would count for
-        longer than the role.
+        """Issue a token for the same principal that is valid for one space and expires no later than the presented token.
+
+        Raises Unauthenticated. Raises PermissionDenied if the presented token is for other spaces, or if the caller is a
+        delegate, because the new token could outlive the delegate's role.
         """
         if not metadata and self.anyone_in(space, peer):
             return self._anyones_token(PAGE_TOKEN_S, (space,))
         caller, (proven, _) = self.examine(peer, metadata)
         caller.check(space)
         if caller.delegate:
-            raise PermissionDenied(f"{caller.delegate} acts for {caller.principal}, and gets no token for others")
+            raise PermissionDenied(f"the delegate {caller.delegate} cannot get a token for {caller.principal}")
         expires_s = min(proven.expires_s, int(self._clock_s()) + PAGE_TOKEN_S)
-        issued_s = proven.issued_s  # so both are revoked together, also if this node hears of that late
+        issued_s = proven.issued_s  # so that a revocation covers both, even if this node learns of it late
         return self._signer.create(caller.principal, expires_s - issued_s, issued_s, (space,))
 
     def visitor_proof(self) -> list[tuple[str, str]]:
-        """For a page that has no proof: that of `anyone`, for all spaces that are open to everybody. Empty if none is."""
+        """Credentials for an anonymous page: a token of `anyone` for all spaces with anonymous access.
+
+        Empty if there are none.
+        """
         self.learn()
         if not self._open_spaces:
             return []
@@ -125,7 +135,7 @@ class TokenIdentity:
         return self._signer.create(self._anyone, life_s, now_s, spaces)
 
     def examine(self, peer: str, metadata: Metadata) -> tuple[Caller, Proof]:
-        """The caller, and its proof. Raises what `authenticate` raises."""
+        """Like `authenticate`, but also returns the verified credentials."""
         proof = self._proven(peer, metadata)
         try:
             caller = self.caller_of(proof)
@@ -140,17 +150,20 @@ class TokenIdentity:
         return caller, proof
 
     def judge(self, proof: Proof) -> Caller:
-        """The caller of an open stream, by what counts now. Raises what `caller_of` raises."""
+        """Revalidate an open stream's credentials against the current keys and access configuration.
+
+        Raises like `caller_of`.
+        """
         if not self._verifier.counts(proof.token, self._clock_s()):
             _refuse("signature", "the key that signed this token was replaced: get a new token")
         return self.caller_of(proof)
 
     def seconds_left(self, token: Token) -> float:
-        """For how long a token still counts."""
+        """The remaining lifetime of a token."""
         return token.refused_from_s - self._clock_s()
 
     def now_ms(self) -> int:
-        """The time by which tokens expire, Unix milliseconds."""
+        """The clock against which tokens expire, in Unix milliseconds."""
         return int(self._clock_s() * 1000)
 
     def _proven(self, peer: str, metadata: Metadata) -> Proof:
@@ -158,24 +171,24 @@ class TokenIdentity:
         for name, value in metadata:
             if name == TOKEN_METADATA:
                 if given:
-                    _refuse("several", "one token is needed, and several were given")
+                    _refuse("several", "the request has several tokens, but only one is allowed")
                 given = str(value) or " "
             elif name == PRINCIPAL_METADATA:
                 if user:
-                    _refuse("several", "a delegate acts for one user at a time, and several were named")
+                    _refuse("several", "the request names several users, but a delegate may act for only one")
                 user = str(value) or " "
         if not given:
             if user:
                 _refuse_header()
-            _refuse(MISSING, "this cluster is secure: a token is needed, as `authorization: Bearer TOKEN`")
+            _refuse(MISSING, "this cluster is secure: a token is required, as `authorization: Bearer TOKEN`")
         scheme, _, token = given.partition(" ")
         if scheme.lower() != SCHEME:
-            _refuse("malformed", "the header `authorization` has the form `Bearer TOKEN`")
+            _refuse("malformed", "the header `authorization` must have the form `Bearer TOKEN`")
         self.learn()
         return Proof(self._verifier.verify(token.strip(), host_of(peer), self._clock_s()), user)
 
     def learn(self) -> None:
-        """Take over new decisions about access. Streams of those whom they send away end."""
+        """Apply changes of the access configuration, and end the streams whose tokens they invalidate."""
         known, access = self._known_access, self.access()
         if access is known:
             return
@@ -192,16 +205,17 @@ class TokenIdentity:
         self._with_role = frozenset(each.principal for each in access.grants)
         self._verifier.know(access.authorities)
         if self.streams:
-            asyncio.get_running_loop().call_soon(self.judge_streams)  # one of them may be asking
+            asyncio.get_running_loop().call_soon(self.judge_streams)  # deferred, because one of the streams may be the caller
 
     def judge_streams(self) -> None:
-        """End the streams whose tokens do not count any more."""
+        """End the streams whose tokens are no longer valid."""
         for stream in list(self.streams):
             stream.judge()
 
     def caller_of(self, proof: Proof) -> Caller:
-        """Who calls, for the spaces of the token and of the authority. Raises Unauthenticated or PermissionDenied if the
-        cluster has decided that this token does not count, or not for this user.
+        """Return the caller, restricted to the spaces that both the token and its authority allow.
+
+        Raises Unauthenticated or PermissionDenied if the access configuration rejects the token or the delegation.
         """
         proven, user = proof
         authority = proven.principal.authority
@@ -211,23 +225,23 @@ class TokenIdentity:
             _refuse("authority", f"this cluster has no authority {authority!r}: moot authority add NAME --cluster")
         if self._revoked and proven.issued_s <= (until_s := self._revoked.get(str(proven.principal), 0)):
             if proven.issued_s > until_s - REVOKED_AHEAD_S:
-                _refuse("revoked_lately", f"the tokens of {proven.principal} were just revoked: get one in some seconds")
+                _refuse("revoked_lately", f"the tokens of {proven.principal} were just revoked: get a new one in a few seconds")
             _refuse("revoked", f"the tokens of {proven.principal} were revoked: log in again, or ask an operator for a new one")
         caller = Caller(str(proven.principal), self._heard(authority, proven.spaces))
         return self._acting_for(user, caller) if user else caller
 
     def _heard(self, authority: str, spaces: frozenset[str]) -> frozenset[str]:
-        """Those of `spaces` where users of an authority are heard. Raises PermissionDenied."""
+        """Restrict `spaces` to those that an authority's users may use. Raises PermissionDenied if none is left."""
         heard = self._authorities[authority]
         if heard:
             spaces = spaces & heard if spaces else heard
-            if not spaces:  # as an empty set it would mean all of them
+            if not spaces:  # an empty set would mean all spaces
                 told = ", ".join(sorted(heard))
-                raise PermissionDenied(f"users of {authority} are heard in {told} only", spaces=told)
+                raise PermissionDenied(f"users of {authority} may use only these spaces: {told}", spaces=told)
         return spaces
 
     def _acting_for(self, user: str, caller: Caller) -> Caller:
-        """A user, for whom a delegate calls. Raises Unauthenticated or PermissionDenied."""
+        """Return the user for whom a delegate calls. Raises Unauthenticated or PermissionDenied."""
         delegate = caller.principal
         if delegate not in self._delegates:
             _refuse_header()
@@ -237,19 +251,19 @@ class TokenIdentity:
             told = f"{delegate} may not act for {user}; an operator can allow it: moot access grant {delegate} {role}"
             raise PermissionDenied(told, role=role)
         if user in self._with_role:
-            raise PermissionDenied(f"{user} has a role in this cluster, so nobody may act for this user")
+            raise PermissionDenied(f"a delegate cannot act for {user}, who has a role in this cluster")
         return Caller(user, self._heard(authority, caller.spaces), delegate=delegate)
 
 
 def _ways_in(access: Access) -> tuple[object, ...]:
-    """What decides who may call."""
+    """The parts of the access configuration that affect authentication."""
     return access.authorities, access.revocations, access.grants
 
 
 def _refuse_header() -> NoReturn:
     _refuse(
         "header",
-        f"this cluster is secure: it takes tokens, and the header {PRINCIPAL_METADATA!r} from nobody but delegates: "
+        f"this cluster is secure: use a token; only delegates may send the header {PRINCIPAL_METADATA!r}: "
         "moot access grant --help",
     )
 

@@ -1,9 +1,9 @@
-"""Runs the single operations of unary calls, and retries them.
+"""Runs the operations of unary calls, with retries.
 
-All calls share one backend stream, with one submit in each iteration of the event loop. Retries end with the caller's deadline.
-They are safe: every write has an idempotency key (the gateway makes one if the caller did not), and is repeated only while the
-document remembers it, so a repeat gets the first answer; reads change nothing. A caller that should use another gateway gets
-that error at once.
+All calls share one backend stream, with one submit per event-loop iteration. Retries stop at the caller's deadline. They are
+safe: reads change nothing, and every write has an idempotency key, which the gateway generates if necessary. A write is retried
+only while the document still retains its key, so a duplicate gets the original reply. An error that redirects the caller to
+another gateway is returned immediately.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from cluster.session.trace_context import Fields, traceparent_in
 BACKOFF_MIN_MS: Final = 5
 BACKOFF_MAX_MS: Final = 500
 UNKNOWN_ATTEMPTS_MAX: Final = 4
-"""A repeat gets the answer that was lost. If that stays unknown, the document has forgotten the key."""
+"""A retry normally recovers a lost reply. If the outcome stays unknown for this many attempts, the key has been evicted."""
 DEADLINE_MARGIN_MS: Final = 10
 """Subtracted from the caller's deadline, so that a typed error arrives before the caller's own timeout."""
 
 SWEEP_MS: Final = 50
-"""How late an attempt without a task may notice that its time is up. It gets so much less time, but no more than a tenth."""
+"""The timer resolution for fast-path attempts. Their timeout is shortened by this much, but by no more than a tenth."""
 
 _MISROUTED: Final = frozenset((NotLeader.reason, StaleRoute.reason))
 _ADD: Final = Kind.ADD.value
@@ -42,7 +42,10 @@ _WRITES: Final = COMMAND_KINDS | {Kind.ADD}
 
 
 class _Started(NamedTuple):
-    """An attempt without a task. deadline: on the loop's clock."""
+    """A fast-path attempt of a unary operation, which runs without a task.
+
+    deadline: when it times out, by the event loop's clock.
+    """
 
     operation: Operation
     answered: Callable[[Reply], None]
@@ -50,7 +53,7 @@ class _Started(NamedTuple):
 
 
 class UnaryCalls:
-    """Runs operations one by one over a shared backend stream."""
+    """The runner for unary operations, which batches them on one shared backend stream and retries transient failures."""
 
     def __init__(self, backend: Backend, limits: Limits, randomness: random.Random) -> None:
         self._limits = limits
@@ -62,21 +65,21 @@ class UnaryCalls:
         self._follow = self._stream.follow
         self._parents: dict[int, str] = {}
         self._sweeping = False
-        """Whether the timer of `_sweep` runs: there is one for all attempts."""
+        """Whether the `_sweep` timer, which all attempts share, is running."""
         self._last_id = 0
         self._closed = False
 
     def traced(self, metadata: Fields) -> str:
-        """The `traceparent` of a caller, for `start` and `run`; empty if it has none, or nobody wants it."""
+        """The caller's `traceparent` to pass to `start` and `run`. Empty if there is none or tracing is off."""
         return "" if self._follow is None else traceparent_in(metadata)
 
     def start(
         self, operation: Operation, remaining_ms: float | None, answered: Callable[[Reply], None], parent: str = ""
     ) -> bool:
-        """Make one attempt without a task. False: too many operations are open, nothing was done.
+        """Start one attempt without a task. Returns False, without side effects, if too many operations are open.
 
-        answered: called with the reply, or with a failure when the time is up. A failure can be handed to `run`, which goes on.
-        parent: see `traced`.
+        answered: called with the reply, or with a failure on timeout. To retry after a failure, pass the reply to `run`.
+        parent: the caller's `traceparent`.
         """
         if self._closed or len(self._waiting) + len(self._started) >= self._limits.unary_open_max:
             return False
@@ -99,10 +102,12 @@ class UnaryCalls:
         *,
         parent: str = "",
     ) -> Reply | Failure:
-        """The operation's reply, or the last failure when a retry is of no use or the time is up.
+        """Return the operation's reply, or the last failure if it is permanent or time runs out. Each attempt gets a new ID.
 
-        remaining_ms: until the caller's deadline; None when it set none. Every attempt gets a fresh id. first: the answer to an
-        attempt that `start` made. began: when that was, by the clock of the event loop. parent: see `traced`.
+        remaining_ms: the time until the caller's deadline, or None if it set no deadline.
+        first: the reply to an attempt that `start` made.
+        began: when that attempt started, by the event loop's clock.
+        parent: the caller's `traceparent`.
         """
         loop = asyncio.get_running_loop()
         began = loop.time() if began is None else began
@@ -126,7 +131,8 @@ class UnaryCalls:
             failure = reply.failure
             if failure is None:
                 return reply
-            if DEADLINE in failure.details or operation.kind == _ADD:  # the node has repeated an addition as often as it may be
+            # the node has already retried an increment as far as is safe
+            if DEADLINE in failure.details or operation.kind == _ADD:
                 return failure
             maybe_applied = maybe_applied or (failure.applied == "unknown" and operation.kind in _WRITES)
             if failure.reason == OutcomeUnknown.reason:
@@ -140,7 +146,7 @@ class UnaryCalls:
             repeatable_until = min(deadline, protected_until) if maybe_applied else deadline
             knows_leader = failure.reason in _MISROUTED and failure.details.get("leader")
             if knows_leader and not misrouted and loop.time() < repeatable_until:
-                misrouted = True  # this node knows the leader now, so the repeat goes there at once
+                misrouted = True  # this node now knows the leader, so retry immediately
                 continue
             wait_ms = max(failure.retry_after_ms, backoff_ms * (0.5 + self._random.random()))
             backoff_ms = min(2 * backoff_ms, BACKOFF_MAX_MS)
@@ -152,12 +158,12 @@ class UnaryCalls:
         """End the backend stream. Operations in progress end with OutcomeUnknown."""
         self._closed = True
         self._stream.close()
-        failure = failure_of(OutcomeUnknown("the gateway stopped before the operation was answered"))
+        failure = failure_of(OutcomeUnknown("the gateway stopped before the operation completed"))
         self._deliver([Reply(identifier, failure=failure) for identifier in (*self._waiting, *self._started)])
 
     async def _attempt(self, operation: Operation, parent: str) -> Reply:
         if len(self._waiting) >= self._limits.unary_open_max:
-            raise Overloaded("too many unary operations wait for their reply", retry_after_ms=100, limit="unary_open_max")
+            raise Overloaded("too many unary operations are in progress", retry_after_ms=100, limit="unary_open_max")
         self._submit_soon(operation, parent)
         identifier = operation.id
         future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
@@ -171,7 +177,7 @@ class UnaryCalls:
         return self._limits.unary_timeout_ms if remaining_ms is None else max(0.0, remaining_ms - DEADLINE_MARGIN_MS)
 
     def _submit_soon(self, operation: Operation, parent: str) -> None:
-        """Under a fresh id, together with all others of this turn of the loop."""
+        """Assign a new ID, and queue the operation for this loop iteration's batch."""
         self._last_id += 1
         operation.id = self._last_id
         if not self._submitting:
@@ -181,7 +187,7 @@ class UnaryCalls:
             self._parents[operation.id] = parent
 
     def _sweep(self) -> None:
-        """End those of `start` whose time is up."""
+        """Fail the fast-path attempts that have timed out."""
         self._sweeping = bool(self._started)
         if not self._sweeping:
             return
@@ -213,11 +219,11 @@ class UnaryCalls:
     def _out_of_time(operation: Operation) -> ClusterError:
         if operation.kind in _WRITES:
             once = operation.kind == _ADD or made_by_gateway(operation.session)
-            how = "read the document" if once else "repeat it under the same idempotency key"
-            return OutcomeUnknown(f"the deadline came before the answer; {how} to find out", deadline="exceeded")
-        return Unavailable("the deadline came before the answer", deadline="exceeded")
+            how = "read the document" if once else "retry with the same idempotency key"
+            return OutcomeUnknown(f"deadline exceeded; {how} to learn the outcome", deadline="exceeded")
+        return Unavailable("deadline exceeded before the reply arrived", deadline="exceeded")
 
 
 def _with_applied(failure: Failure, *, maybe_applied: bool) -> Failure:
-    """The last failure, with `applied` as 'unknown' if an earlier attempt may have run."""
+    """Set `applied` to 'unknown' in the last failure if an earlier attempt may have executed."""
     return msgspec.structs.replace(failure, applied="unknown") if maybe_applied else failure

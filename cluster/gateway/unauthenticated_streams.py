@@ -1,4 +1,4 @@
-"""Streams that anybody may open without a proof: they have few places, so that strangers cannot take those of users."""
+"""A limit on the streams that need no credentials, so that unauthenticated clients cannot displace the calls of users."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PLACES: Final = 256
 
 
 class UnauthenticatedStreamLimiter:
-    """The places of one gateway. When all are taken, the oldest stream ends and its client may come back."""
+    """A gateway's limit on streams that need no credentials. At the limit, it ends the oldest, whose client may retry."""
 
     def __init__(self, places: int = PLACES) -> None:
         self._places = places
@@ -22,7 +22,7 @@ class UnauthenticatedStreamLimiter:
 
     @contextlib.asynccontextmanager
     async def place(self, call: Call) -> AsyncIterator[None]:
-        """Serve a stream in this block. Ends it with UNAVAILABLE when its place is needed."""
+        """Hold a slot while the block serves a stream. If the stream is evicted, the call ends with UNAVAILABLE."""
         limit = asyncio.timeout(None)
         try:
             async with limit:
@@ -35,6 +35,6 @@ class UnauthenticatedStreamLimiter:
         except TimeoutError:
             if not limit.expired():
                 raise
-            call.finish(StatusCode.UNAVAILABLE, "others want to ask without a token, too; ask again")
+            call.finish(StatusCode.UNAVAILABLE, "too many unauthenticated streams; retry the call")
         finally:
             self._taken.pop(limit, None)

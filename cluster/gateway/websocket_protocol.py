@@ -1,9 +1,9 @@
-"""WebSockets on the side of a server: the handshake, and messages from and to bytes. The library `websockets` has the protocol
-(RFC 6455). Nothing here has a socket or a clock.
+"""The sans-I/O server side of WebSockets (RFC 6455): the handshake and message framing, built on the `websockets` library.
 
-Only text is taken, and no extension. Compression would double the CPU time of small frames and triple a connection's memory.
+Only text messages are accepted, and no extensions. Compression would double the CPU time for small frames and triple a
+connection's memory.
 
-Invariant: a connection never holds more than one message of the permitted size, in however many frames it comes.
+Invariant: a connection never buffers more than one message of the maximum size, however the message is fragmented.
 """
 
 from __future__ import annotations
@@ -23,29 +23,32 @@ from websockets.typing import Subprotocol
 from cluster.errors import InvalidRequest, TooLarge
 
 FRAMES_MAX: Final = 4096
-"""Of one read of the socket. Operations are too long to be so many; empty frames would keep the node busy for half a second."""
+"""The limit per socket read.
+
+Real operations are too long to reach it, but empty frames could block the node for half a second.
+"""
 _PART_BYTES: Final = 4096
-"""The library gets so much at once, so that it makes few frames before they are counted."""
+"""Input is fed to the library in chunks of this size, so that it parses only a few frames before they are counted."""
 
 _FIN: Final = 0x80
-"""The bit that ends a message."""
+"""The bit that marks the last frame of a message."""
 
 _log: Final = logging.getLogger(__name__)
-_log.setLevel(logging.WARNING)  # below that the library logs frames, and the first one of a session has a token
+_log.setLevel(logging.WARNING)  # at lower levels it logs frames, and a session's first frame contains a token
 
 
 def accept(headers: Sequence[tuple[bytes, bytes]], subprotocol: str) -> bytes:
-    """The response that makes a WebSocket of an HTTP/1.1 request. Raises InvalidRequest."""
+    """Build the handshake response that upgrades an HTTP/1.1 request to a WebSocket. Raises InvalidRequest."""
     protocol = ServerProtocol(subprotocols=[Subprotocol(subprotocol)], logger=_log)
     given = Headers([(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers])
     response = protocol.accept(Request("/", given))
     if protocol.handshake_exc is not None:
-        raise InvalidRequest(f"this request makes no WebSocket for {subprotocol}: {protocol.handshake_exc}")
+        raise InvalidRequest(f"invalid WebSocket handshake for {subprotocol}: {protocol.handshake_exc}")
     return response.serialize()
 
 
 def frame(opcode: Opcode, payload: bytes) -> bytes:
-    """One whole message, as a server sends it. Written by hand, because the library takes three times as long."""
+    """Encode an unfragmented server message. It is hand-written because the library is three times slower."""
     size, first = len(payload), _FIN | opcode
     if size < 126:
         return b"%c%c%b" % (first, size, payload)
@@ -55,7 +58,10 @@ def frame(opcode: Opcode, payload: bytes) -> bytes:
 
 
 class Incoming:
-    """What a client sends on one connection, after the handshake. message_bytes_max: of one message."""
+    """A parser for the WebSocket frames that a client sends on one connection after the handshake.
+
+    message_bytes_max: the size limit of one message.
+    """
 
     __slots__ = ("_message", "_message_bytes_max", "_protocol")
 
@@ -66,21 +72,21 @@ class Incoming:
 
     @property
     def held_bytes(self) -> int:
-        """What has come of a message that is not whole."""
+        """The buffered bytes of an incomplete message."""
         return len(self._message) + len(self._protocol.reader.buffer)
 
     @property
     def is_closed(self) -> bool:
-        """Whether the client has said that it sends nothing more."""
+        """Whether the client has sent a Close frame."""
         return self._protocol.close_rcvd is not None
 
     @property
     def close_code(self) -> int:
-        """Why, as the client says; 0 if it has not said so."""
+        """The status code of the client's Close frame, or 0 if it has not sent one."""
         return self._protocol.close_rcvd.code if self._protocol.close_rcvd is not None else 0
 
     def receive(self, data: bytes) -> Iterator[bytes]:
-        """The messages that are complete now. Raises InvalidRequest or TooLarge; what comes later is ignored then."""
+        """Yield the messages that `data` completes. Raises InvalidRequest or TooLarge, after which input is ignored."""
         protocol = self._protocol
         taken = 0
         for start in range(0, len(data), _PART_BYTES):
@@ -89,20 +95,20 @@ class Incoming:
             taken += len(arrived)
             if taken > FRAMES_MAX:
                 protocol.fail(CloseCode.POLICY_VIOLATION)
-                raise InvalidRequest(f"more than {FRAMES_MAX} frames came at once")
+                raise InvalidRequest(f"more than {FRAMES_MAX} frames arrived in one read")
             for each in arrived:
                 assert isinstance(each, Frame), "the handshake is over"
                 if (message := self._joined(each)) is not None:
                     yield message
             if isinstance(protocol.parser_exc, PayloadTooBig):
-                raise TooLarge(f"a frame has at most {self._message_bytes_max} bytes", limit="frame_bytes_max")
+                raise TooLarge(f"a frame must be at most {self._message_bytes_max} bytes", limit="frame_bytes_max")
             if protocol.parser_exc is not None:
-                raise InvalidRequest(f"this is no frame of a WebSocket: {protocol.parser_exc}")
+                raise InvalidRequest(f"invalid WebSocket frame: {protocol.parser_exc}")
 
     def _joined(self, part: Frame) -> bytes | None:
-        """The message that this frame completes; None if it completes none."""
+        """Add a frame to the current message, and return the message if it is complete."""
         if part.opcode is Opcode.BINARY:
-            raise InvalidRequest("frames are text, and this one is binary")
+            raise InvalidRequest("binary frames are not supported: send text frames")
         if part.opcode not in (Opcode.TEXT, Opcode.CONT):
             return None
         self._message += part.data
@@ -113,5 +119,5 @@ class Incoming:
         return message
 
     def answers(self) -> bytes:
-        """What the protocol answers by itself: pongs, and the client's close."""
+        """The protocol's automatic replies: Pong frames, and the echo of the client's Close frame."""
         return b"".join(self._protocol.data_to_send())

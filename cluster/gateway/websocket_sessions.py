@@ -1,12 +1,13 @@
-"""Sessions of browsers: WebSockets at `/-/session`, with the frames of `frames.py`.
+"""Browser sessions: WebSockets at `/-/session` that carry the frames of `frames.py`.
 
-Whoever connects is refused after the handshake, by a frame that says why, because a page cannot see why a handshake failed.
-Events are written in the turn that delivers them, without a task, while the socket takes them.
+A client is rejected after the handshake, with an error frame, because a page cannot see why a handshake failed. While the
+socket is writable, events are written in the turn that delivers them, without a task.
 
 Invariants
-- A client whose socket takes nothing is not read either. So no answer waits beyond the bounds of its session.
-- A client that is gone, or takes nothing, is found out by pings, and everything that it had open ends.
-- A session whose socket was lost without a goodbye has a moment until its client is back. It counts as a socket meanwhile.
+- While a client's socket is not writable, the gateway does not read from it, so queued responses stay within the session's
+  limits.
+- Pings detect a client that is gone or has stopped reading, and all its operations and watches then end.
+- If a socket is lost without a Close frame, its session can be resumed for a grace period, and still counts as a socket.
 """
 
 from __future__ import annotations
@@ -52,34 +53,34 @@ from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
 
 PATH: Final = "/-/session"
-"""No space has the name `-`, so no document is hidden by it."""
+"""No space can be named `-`, so this path does not shadow a document."""
 SUBPROTOCOL: Final = "moot.v1"
 FAILED: Final = 4000
-"""The code with which a socket is closed after an error; GOING after a GoAway."""
+"""The close code after an error. GOING is the close code after a GoAway."""
 GOING: Final = 1001
 RETURNING: Final = 4001
-"""With this code a client closes a socket that does not work any more, and comes back. With any other it is gone for good."""
+"""The close code with which a client abandons a broken socket and announces that it will resume. Any other code is final."""
 CLOSING_S: Final = 2.0
 """How long a client may take to close its side."""
 LEAVING_MS_MAX: Final = 5_000
-"""Clients leave within a millisecond for each, and within this."""
+"""On shutdown, client reconnects are staggered by one millisecond each, within this window."""
 REPEATED_BYTES_MAX: Final = 64 * 1024
-"""Of a frame that is kept for the next page."""
+"""The largest frame that is cached for reuse by the next connection."""
 CLOSE_BYTES_MAX: Final = 125
-"""Of a frame that ends a WebSocket (RFC 6455 5.5)."""
+"""The payload limit of a Close frame (RFC 6455, section 5.5)."""
 WRITE_BUFFER_BYTES: Final = 64 * 1024
-"""With more than this on its way to the socket, events wait in the session."""
+"""The high-water mark of the transport's write buffer. Above it, events stay queued in the session."""
 
 
 class _Repeated:
-    """The last event that had a frame of its own. When a crowd watches a document, thousands of pages get the same one."""
+    """A cache of the last WebSocket frame that held a single event. Thousands of viewers of one document get the same frame."""
 
     event: Reply | Delta | None = None
     frame = b""
 
 
 def frame_of(events: Sequence[Reply | Delta]) -> bytes:
-    """These events as a WebSocket sends them."""
+    """Encode events as a WebSocket frame."""
     if len(events) == 1 and events[0] == _Repeated.event:
         return _Repeated.frame
     frame = websocket_protocol.frame(Opcode.TEXT, frames.encode_events(events))
@@ -89,7 +90,7 @@ def frame_of(events: Sequence[Reply | Delta]) -> bytes:
 
 
 def limits_of_browsers(limits: Limits) -> Limits:
-    """The bounds of a tab. It needs less than a program, and there are more of them."""
+    """The limits for browser sessions. They are lower, because a tab needs less than a program and tabs are more numerous."""
     return replace(
         limits,
         frame_bytes_max=min(limits.frame_bytes_max, 1024 * 1024 + 64 * 1024),
@@ -104,7 +105,7 @@ def limits_of_browsers(limits: Limits) -> Limits:
 
 
 def staying(event: Reply | Delta) -> Reply | Delta:
-    """The same for a client that cannot go on at another node: a failure names none."""
+    """Remove the list of other gateways from an event's failure, for a client that cannot fail over."""
     failure = event.failure
     if failure is None or "gateways" not in failure.details:
         return event
@@ -113,7 +114,10 @@ def staying(event: Reply | Delta) -> Reply | Delta:
 
 
 class WebSocketSessions:
-    """All WebSockets of a server. is_further: whether its port is one that other nodes do not know."""
+    """The registry of a server's WebSocket connections, which accepts new ones and lets clients resume their sessions.
+
+    is_further: whether the server has a separate HTTP port, which other nodes do not know.
+    """
 
     def __init__(
         self,
@@ -137,12 +141,10 @@ class WebSocketSessions:
         self._site = site
         self.connections: set[WebSocketConnection] = set()
         self._resumable: dict[bytes, WebSocketConnection] = {}
-        """By session: the connections whose clients may come back."""
+        """The connections whose sessions can be resumed, by session ID."""
 
     def accept(self, transport: asyncio.Transport, scope: Mapping[str, Any]) -> WebSocketConnection:
-        """Make a WebSocket of a connection whose request was read. Raises ClusterError if it cannot be one; nothing was written
-        then.
-        """
+        """Upgrade a connection whose request has been read. Raises ClusterError, before writing anything, if it cannot."""
         headers: Headers = scope["headers"]
         try:
             self._site.check_host(headers)
@@ -150,7 +152,7 @@ class WebSocketSessions:
             note_refusal(self._site, scope)
             raise
         if scope["path"] != PATH:
-            raise InvalidRequest(f"there is no WebSocket but {PATH}")
+            raise InvalidRequest(f"WebSockets are served only at {PATH}")
         transport.write(websocket_protocol.accept(headers, SUBPROTOCOL))
         connection = WebSocketConnection(self, transport, scope["client"])
         connection.stays = self._stays(headers)
@@ -162,7 +164,7 @@ class WebSocketSessions:
             if len(self.connections) > self.limits.sockets_max:
                 most = self.limits.sockets_max
                 raise Overloaded(
-                    f"this node has {most} WebSockets and takes no more", retry_after_ms=1_000, bound="sockets_max", limit=most
+                    f"this node is at its limit of {most} WebSockets", retry_after_ms=1_000, bound="sockets_max", limit=most
                 )
         except ClusterError as error:
             if isinstance(error, PermissionDenied) and self._site.is_secure:
@@ -171,90 +173,90 @@ class WebSocketSessions:
         return connection
 
     def _stays(self, headers: Headers) -> bool:
-        """Whether other nodes would refuse this client: they want TLS, or do not know the site of its page."""
+        """Whether other nodes would reject this client, because they require TLS or do not know its page's origin."""
         return self._is_further and (isinstance(self.identity, TokenIdentity) or any(name == b"origin" for name, _ in headers))
 
     def spaces_open_to(self, site: str) -> frozenset[str]:
-        """The spaces whose owners let in the pages of another site. Raises PermissionDenied if there are none."""
+        """The spaces whose owners allow pages from this origin. Raises PermissionDenied if there are none."""
         spaces = self.dependencies().sites.get(site)
         if spaces is None:
-            raise PermissionDenied("pages of this site may not connect: the setting http_origins lists those that may")
+            raise PermissionDenied("this origin is not allowed to connect: add it to the setting http_origins")
         return spaces
 
     def resumed(self, name: bytes, caller: Caller) -> Session | None:
-        """The session of this name, taken from the connection that had it; None if there is none. Raises PermissionDenied."""
+        """Take over the session with this ID from its previous connection, or return None. Raises PermissionDenied."""
         earlier = self._resumable.get(name)
         if earlier is None:
             return None
         if not earlier.is_of(caller):
-            raise PermissionDenied("this session is somebody else's")
+            raise PermissionDenied("this session belongs to another caller")
         return earlier.hand_over()
 
     def keep(self, name: bytes, connection: WebSocketConnection) -> None:
-        """The client of this connection may come back to its session."""
+        """Register a connection's session as resumable."""
         self._resumable[name] = connection
 
     def keeps(self, name: bytes, connection: WebSocketConnection) -> bool:
-        """Whether it still may. A server that stops waits for nobody."""
+        """Whether the session is still resumable. No session is once the server is shutting down."""
         return self._resumable.get(name) is connection
 
     def forget(self, connection: WebSocketConnection, name: bytes) -> None:
-        """A connection has ended. name: of its session, as it was kept."""
+        """Unregister a connection that has ended. `name` is the session ID that was passed to `keep`."""
         self.connections.discard(connection)
         if self.keeps(name, connection):
             del self._resumable[name]
 
     def leave(self, reason: str) -> None:
-        """Send all clients to other gateways, one after the other, so that they do not all arrive at once."""
+        """Redirect all clients to other gateways, with staggered delays to avoid a thundering herd."""
         self._resumable.clear()
         for place, connection in enumerate(list(self.connections)):
             connection.leave(reason, place % LEAVING_MS_MAX)
 
 
 class WebSocketConnection:
-    """One WebSocket. Whoever has the transport passes on what it is told."""
+    """One WebSocket connection that carries a browser's session. The transport's protocol forwards its callbacks to it."""
 
     def __init__(self, sessions: WebSocketSessions, transport: asyncio.Transport, client: Client | None) -> None:
         self._sessions = sessions
         self._transport = transport
         self.peer = peer_name(client)
         self.site = ""
-        """The site that the page is of, if that may use some spaces only."""
+        """The page's origin, if that origin is restricted to some spaces."""
         self.stays = False
-        """Whether the client can use this node only, and is told of no other."""
+        """Whether the client can use only this node, and therefore gets no other addresses."""
         self._limits = sessions.limits
         self._loop = asyncio.get_running_loop()
         self.since_s = self._loop.time()
-        """When the client came, or was last asked to go elsewhere."""
+        """When the client connected or was last asked to move."""
         self._incoming = websocket_protocol.Incoming(self._limits.frame_bytes_max)
         self._stranger: Client | None = client or NO_ADDRESS
-        """None once the client has shown that it has an account. See `Unfinished`."""
+        """The client's key in the `Unfinished` quotas, or None once it has authenticated with an account."""
         self._held_bytes = 0
-        """Counted there, of a message that is not whole."""
+        """The bytes of an incomplete message that are charged to `Unfinished`."""
         self._backlog: Backlog | None = None
         self._throttle: AnonymousSessionThrottle | None = None
-        """Once a client without an account has a session."""
+        """Created when a client without an account opens a session."""
         self._session: Session | None = None
         self._caller: Caller | None = None
-        """Who has opened the session."""
+        """The caller that opened the session."""
         self._name = b""
-        """Of the session, if the client may come back to it."""
+        """The session ID, if the session is resumable."""
         self._writable = True
         self._taking = False
         self._over = False
         self._heard = False
         self._unsent = 0
-        """Bytes that waited in the transport at the last ping."""
+        """The size of the transport's write buffer at the last ping."""
         self._taken = 0
-        """Bytes that the client had taken then."""
+        """The bytes that the client had acknowledged at the last ping."""
         self._timer = self._loop.call_later(self._limits.open_timeout_ms / 1000, self._not_opened)
         self._proof: StreamToken | None = None
         transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
 
-    # -- what the transport tells ------------------------------------------------------------------------------------
+    # -- transport callbacks -----------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """Take all frames that are complete now, then write what they led to."""
+        """Process all complete messages, then write the resulting output."""
         if self._over:
             self._await_close(data)
             return
@@ -275,7 +277,7 @@ class WebSocketConnection:
         except ClusterError as error:
             failure = failure_of(error)
             if isinstance(error, Unauthenticated) and (cause := error.details.get("cause")):
-                if cause != MISSING:  # pages find out so that somebody has to log in
+                if cause != MISSING:  # pages routinely connect without a token to check whether a login is needed
                     audit.failed_proof(host_of(self.peer), "a WebSocket", cause)
                 failure = msgspec.structs.replace(failure, retryable=cause in PASSING_WITH_SOURCE)
             self.fail(failure)
@@ -293,12 +295,12 @@ class WebSocketConnection:
             self._transport.resume_reading()
 
     def _count(self) -> None:
-        """Go on with what waits for room, if there is some now. That is as if it had just come."""
+        """Resume throttled operations if the budget allows, by scheduling an empty read."""
         if self._throttle is not None and not self._over and self._throttle.count():
             self._loop.call_soon(self.data_received, b"")
 
     def _hold(self, size: int) -> None:
-        """Count what the gateway holds for this client. Raises Overloaded if there is no room for more."""
+        """Set the buffered input that is charged to this client. Raises Overloaded if that exceeds the budget."""
         unfinished, more = self._sessions.unfinished, size - self._held_bytes
         if more > 0 and not unfinished.hold(self._stranger, more):
             raise crowded()
@@ -307,14 +309,14 @@ class WebSocketConnection:
         self._held_bytes = size
 
     def pause_writing(self) -> None:
-        """The socket takes nothing at the moment."""
+        """Stop writing and reading while the socket's write buffer is full."""
         self._writable = False
         if self._backlog is not None:
             self._backlog.transport.pause()
         self._transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """It takes more."""
+        """Resume writing and reading."""
         if self._backlog is not None and not self._backlog.transport.resume():
             return
         self._writable = True
@@ -324,7 +326,7 @@ class WebSocketConnection:
             self._flush()
 
     def connection_lost(self) -> None:
-        """The socket is gone. Unless the client has said goodbye, it may come back."""
+        """Handle the loss of the socket. The session stays resumable unless the client has closed it."""
         self._timer.cancel()
         self._hold(0)
         if self._backlog is not None:
@@ -336,23 +338,23 @@ class WebSocketConnection:
             self._timer = self._loop.call_later(self._limits.grace_ms / 1000, self._gone)
 
     def _gone(self) -> None:
-        """Nobody comes back, and everything that the client had open ends."""
+        """Stop waiting for the client to resume, and end its session."""
         self._end()
         self._sessions.forget(self, self._name)
 
     @property
     def is_open(self) -> bool:
-        """Whether the client has proven who it is. Before, it is told of no other node."""
+        """Whether the client has authenticated. Until then, it gets no addresses of other nodes."""
         return self._caller is not None
 
     def is_of(self, caller: Caller) -> bool:
-        """Whether this caller has opened it, for the same spaces."""
+        """Whether this caller opened the session, with access to the same spaces."""
         return self._caller == caller
 
     def hand_over(self) -> Session | None:
-        """The client is back by another socket, mostly before this one is known to be lost."""
+        """Release the session to the client's new connection, which usually arrives before this one is known to be lost."""
         session, self._session = self._session, None
-        self.fail(failure_of(InvalidRequest("this session goes on over another connection")))
+        self.fail(failure_of(InvalidRequest("this session was resumed on another connection")))
         self._gone()
         return session
 
@@ -363,7 +365,7 @@ class WebSocketConnection:
         if self._session is None:
             self._open(request, metadata)
         elif metadata:
-            raise InvalidRequest("only the first frame has metadata; a newer token is the member `token`")
+            raise InvalidRequest("only the first frame may have metadata: to renew a token, use the member `token`")
         elif request.token and self._proof is not None:
             self._proof.renew(request.token)
             self._greet(self._session.opened(self._dependencies(), self._proof))
@@ -399,9 +401,9 @@ class WebSocketConnection:
         self._timer = self._loop.call_later(self._limits.ping_ms / 1000, self._ping)
 
     def _prove(self, metadata: dict[str, str]) -> Caller:
-        """Who calls. When a token expires, the session ends, unless a new one came before. Raises what `Identity` raises."""
+        """Authenticate the caller. The session ends if the token expires without renewal. Raises like `Identity`."""
         identity = self._sessions.identity
-        given = [(name.lower(), value) for name, value in metadata.items() if value]  # nobody has an empty name
+        given = [(name.lower(), value) for name, value in metadata.items() if value]  # an empty value counts as absent
         given = [(name, whole_name(value) if name == PRINCIPAL_METADATA else value) for name, value in given]
         if not given and isinstance(identity, TokenIdentity):
             given = identity.visitor_proof()
@@ -442,23 +444,25 @@ class WebSocketConnection:
         self.fail(failure_of(InvalidRequest("the session was not opened in time")))
 
     def _disproven(self, why: ClusterError) -> None:
-        """The token does not count any more. Whoever only needs a newer one may come back to the session."""
+        """Close the connection because its token is no longer valid. If the token only expired, the session stays resumable."""
         self.fail(failure_of(why), returning=isinstance(why, TokenExpired))
 
     def _ping(self) -> None:
-        """Ask whether the client is there. One that has taken part of what waits for it is slow, and not gone. It is not read
-        meanwhile, and what it took may have been replaced by more.
+        """Check that the client is alive, and send the next ping.
+
+        A client that has read part of its backlog is slow, not dead. Its pongs are not read meanwhile, and new output may have
+        replaced what it has read.
         """
         unsent = self._transport.get_write_buffer_size()
         self._taken, is_taking = taken_since(self._transport, self._taken)
         if not self._heard and not is_taking and unsent >= self._unsent:
-            self._end()  # it was away for longer than a lost connection may be
-            self._transport.abort()  # `close` would wait until the client has read everything
+            self._end()  # it has been silent for longer than the grace period
+            self._transport.abort()  # `close` would wait for the client to read everything
             return
         if self.site and self._caller is not None:
             try:
                 if not self._caller.spaces <= self._sessions.spaces_open_to(self.site):
-                    raise Unavailable("what pages of this site may use has changed; open the session again")
+                    raise Unavailable("the spaces that this origin may use have changed: reopen the session")
             except ClusterError as error:
                 self.fail(failure_of(error))
                 return
@@ -467,10 +471,10 @@ class WebSocketConnection:
         self._write(Opcode.PING, b"")
         self._timer = self._loop.call_later(self._limits.ping_ms / 1000, self._ping)
 
-    # -- the end -----------------------------------------------------------------------------------------------------
+    # -- closing -----------------------------------------------------------------------------------------------------
 
     def leave(self, reason: str, retry_after_ms: int) -> None:
-        """Tell the client to use another gateway. It has a moment to open a session there."""
+        """Redirect the client to other gateways, and close the socket after a grace period."""
         if self._over:
             self._gone()
         else:
@@ -479,17 +483,17 @@ class WebSocketConnection:
             self._loop.call_later(CLOSING_S, self._close, GOING.to_bytes(2, "big"))
 
     def send_on(self, gateway: str) -> None:
-        """Ask the client to go on at another gateway. If it does not get there in time, it may come back to its session."""
+        """Ask the client to move to another gateway. If it does not manage in time, it can resume its session here."""
         self.since_s = self._loop.time()
         self._write(Opcode.TEXT, frames.encode_message(goaway(BALANCING, [gateway])))
         self._loop.call_later(MOVING_S, partial(self._close, GOING.to_bytes(2, "big"), returning=True))
 
     def _fail_soon(self, error: ClusterError) -> None:
-        """The backend delivers at the moment, and its stream must not end under its hands."""
+        """Fail the session in a later callback, because the backend's stream must not be closed while it is delivering."""
         self._loop.call_soon(self.fail, failure_of(error))
 
     def fail(self, failure: Failure, *, returning: bool = False) -> None:
-        """Tell the client why its session ends. returning: only the connection does, and the client may come back."""
+        """Send the client an error and close the socket. With `returning`, the session stays resumable."""
         self._write(Opcode.TEXT, b'{"error":%b}' % frames.encode_error(failure))
         self._close(FAILED.to_bytes(2, "big"), returning=returning)
 
@@ -500,27 +504,28 @@ class WebSocketConnection:
         self._end_soon(returning=returning)
 
     def _end_soon(self, *, returning: bool = False) -> None:
-        """Both sides have a moment to take what was written."""
+        """End the connection, and give both sides CLOSING_S to complete the closing handshake."""
         self._end(returning=returning)
         self._hold(0)
         if self._incoming.held_bytes:
-            self._incoming = websocket_protocol.Incoming(CLOSE_BYTES_MAX)  # of what still comes, nothing is kept
+            self._incoming = websocket_protocol.Incoming(CLOSE_BYTES_MAX)  # discard the partial message and buffer no more
         self._timer.cancel()
         self._timer = self._loop.call_later(CLOSING_S, self._transport.abort)
 
     def _await_close(self, data: bytes) -> None:
-        """End the connection when the client has answered the close. If it ended while the client still sends, the client might
-        not read why.
+        """Discard input until the client's Close frame, then close the socket.
+
+        Closing while the client is still sending could make it miss the error.
         """
         with contextlib.suppress(ClusterError):
             for _ in self._incoming.receive(data):
                 pass
-        self._incoming.answers()  # nobody gets them any more
+        self._incoming.answers()  # discard the automatic replies
         if self._incoming.is_closed:
             self._transport.close()
 
     def _end(self, *, returning: bool = False) -> None:
-        """Nothing more is written or taken. returning: the session stays, if its client can come back."""
+        """Stop all reading and writing. With `returning`, a resumable session stays open."""
         self._over = True
         self._throttle = None
         if self._proof is not None:

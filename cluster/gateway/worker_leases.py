@@ -1,11 +1,11 @@
-"""Hands out asks to a worker, under lease: those that documents of a space address to its principal.
+"""Leases to a worker the asks that the documents of one space address to its principal.
 
-Documents are split into parts, and the leader of a part knows the asks of its documents. So the gateway keeps an operation
-waiting at every part. When a part has asks, the gateway takes as many as the worker has room for, from one part at a time. So
-asks never wait in the gateway.
+Each shard's leader knows the asks of its own documents, so the gateway keeps a long poll open at every shard (a `part` of the
+backend). When a shard has asks, the gateway leases as many as the worker has capacity for, from one shard at a time. Asks are
+therefore never queued in the gateway.
 
-Invariant: the worker never has more than `take` unfinished asks. When the stream ends, it gives all of them back. Answers are
-sent with other calls.
+Invariant: the worker never holds more than `take` unfinished asks, and all are released when the stream ends. The worker sends
+its answers through other calls.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ LEASE_MS_DEFAULT: Final = 60_000
 LEASE_MS_MIN: Final = 1_000
 LEASE_MS_MAX: Final = 3_600_000
 RETRY_S: Final = 0.05
-"""Pause before a part that failed is asked again. It may have no leader."""
+"""The delay before polling a shard again after a failure. The shard may have no leader."""
 UNDO_AGAIN_MS: Final = 60_000
-"""An undo ask is postponed for this time if the client does not take those: it would mistake it for new work."""
+"""How long an undo ask is postponed if the client does not support undo asks and would mistake it for new work."""
 FINISHED_MAX: Final = 10_000
-"""Asks in one frame."""
+"""How many asks one frame may report as finished."""
 FRAME_BYTES: Final = 1024 * 1024
-"""A frame of asks takes no further one beyond this. Clients of gRPC take 4 MiB by default."""
+"""The target size of a frame of asks. gRPC clients accept 4 MiB by default."""
 
 Ask = tuple[str, str]
 """(document key, ask id)."""
 
 
 class _Work(msgspec.Struct):
-    """An ask as the leader of a part hands it out: see `cluster.shard.proposals.asks`."""
+    """One ask that a shard's leader has leased to a worker (see `cluster.shard.proposals.asks`)."""
 
     key: str
     ask: str
@@ -58,6 +58,8 @@ class _Work(msgspec.Struct):
 
 
 class _HandedOut(msgspec.Struct):
+    """A shard leader's reply to a lease request: the leased asks, and whether more are available."""
+
     work: list[_Work] = []
     more: bool = False
 
@@ -66,7 +68,7 @@ _decode = msgspec.json.Decoder(_HandedOut).decode
 
 
 class Worker:
-    """One stream. `run` serves it from the first frame to the end."""
+    """The gateway's side of one worker's gRPC stream. It leases asks from all shards and forwards them to the worker."""
 
     def __init__(self, backend: Backend, caller: Caller, call: Call, proof: StreamToken | None = None) -> None:
         self._proof = proof
@@ -80,23 +82,23 @@ class Worker:
         self._undoes = False
         self._lease_ms = LEASE_MS_DEFAULT
         self._held: dict[Ask, int] = {}
-        """Unfinished asks of the worker, with the parts from which they came."""
+        """The worker's unfinished asks, each with its shard."""
         self._released: dict[int, list[Ask]] = {}
-        """Asks that are to be released at their parts: finished ones, and those given back."""
+        """The finished or returned asks whose leases must be released, by shard."""
         self._postponed: dict[int, list[tuple[str, str, int]]] = {}
-        """The same for those that nobody is to have for some milliseconds."""
+        """The asks to postpone, each with a delay in milliseconds, by shard."""
         self._next_id = 1
         self._waiting: dict[int, int] = {}
-        """Operations that wait until a part has asks, with their parts."""
+        """The open long polls: for each operation ID, its shard."""
         self._available: OrderedDict[int, None] = OrderedDict()
-        """Parts that have asks, in the order in which they said so."""
+        """The shards that have reported available asks, in order."""
         self._taking: tuple[int, int] | None = None
-        """The operation that takes asks now, and its part."""
+        """The ID and shard of the lease request in flight."""
         self._outgoing: list[wire.LeasedAsk] = []
         self._arrived = asyncio.Event()
         self._done = False
         self._closing = False
-        """Whether the worker is gone, and only the asks that are being taken for it are still to be given back."""
+        """Whether the worker has disconnected, and only the asks of the lease request in flight remain to be released."""
 
     async def run(self) -> None:
         """Serve the stream until the worker ends it. Raises ClusterError to end it with that error's status."""
@@ -132,21 +134,21 @@ class Worker:
         self._undoes = request.undoes
         self._lease_ms = request.lease_ms or LEASE_MS_DEFAULT
         if self._take > TAKE_MAX:
-            raise TooLarge(f"a worker takes at most {TAKE_MAX} asks", limit="take_max")
+            raise TooLarge(f"a worker may hold at most {TAKE_MAX} asks at a time", limit="take_max")
         if not LEASE_MS_MIN <= self._lease_ms <= LEASE_MS_MAX:
-            raise InvalidRequest(f"a lease lasts {LEASE_MS_MIN} to {LEASE_MS_MAX} ms")
+            raise InvalidRequest(f"the lease duration must be between {LEASE_MS_MIN} and {LEASE_MS_MAX} ms")
 
     async def _read(self) -> None:
         while (frame := await self._call.read()) is not None:
             if frame.HasField("open") or len(frame.finished) > FINISHED_MAX:
-                raise InvalidRequest(f"a worker opens once, and finishes at most {FINISHED_MAX} asks in a frame")
+                raise InvalidRequest(f"`open` is allowed only once, and a frame may finish at most {FINISHED_MAX} asks")
             if frame.token and self._proof is not None:
                 self._proof.renew(frame.token)
             for finished in frame.finished:
                 check_key(finished.document.key)
                 ask = (finished.document.key, finished.ask)
                 if finished.after_ms > LEASE_MS_MAX:
-                    raise InvalidRequest(f"an ask is postponed by at most {LEASE_MS_MAX} ms")
+                    raise InvalidRequest(f"an ask can be postponed by at most {LEASE_MS_MAX} ms")
                 part = self._held.pop(ask, None)
                 if part is not None and finished.after_ms:
                     self._postponed.setdefault(part, []).append((*ask, finished.after_ms))
@@ -160,10 +162,10 @@ class Worker:
             self._arrived.clear()
             while self._outgoing:
                 await self._call.write(wire.WorkResponse(asks=self._take_asks()))
-        raise Unavailable("this gateway is about to stop")
+        raise Unavailable("this gateway is shutting down")
 
     def _take_asks(self) -> list[wire.LeasedAsk]:
-        """The asks of the next frame: as many as fit, and at least one."""
+        """Dequeue the asks for the next frame: as many as fit, and at least one."""
         size = end = 0
         for ask in self._outgoing:
             size += ask.ByteSize()
@@ -173,10 +175,10 @@ class Worker:
         asks, self._outgoing = self._outgoing[:end], self._outgoing[end:]
         return asks
 
-    # -- the parts ---------------------------------------------------------------------------------------------------
+    # -- shards ------------------------------------------------------------------------------------------------------
 
     def _request_work(self) -> None:
-        """Take asks from one part that has some, wait at all others, and release finished asks."""
+        """Lease asks from one shard that has some, long-poll all others, and release finished asks."""
         if self._done:
             return
         self._postpone()
@@ -194,10 +196,10 @@ class Worker:
     def _postpone(self) -> None:
         postponed, self._postponed = self._postponed, {}
         for part, asks in postponed.items():
-            self._submit(part, {"postpone": asks})  # alone: leaders of releases before 0.3 refuse it
+            self._submit(part, {"postpone": asks})  # sent separately, because leaders before 0.3 reject it
 
     def _order(self, part: int, **order: Any) -> int:
-        """Submit a WORK operation, with the asks to release at that part. Returns its id."""
+        """Submit a WORK operation that also releases the shard's finished asks, and return its ID."""
         released = self._released.pop(part, None)
         if released:
             order["release"] = released
@@ -213,7 +215,7 @@ class Worker:
         return number
 
     def _deliver(self, batch: list[Reply | Delta]) -> None:
-        """Take everything that one turn of the backend produced for this stream. Never blocks."""
+        """Handle the replies that one turn of the backend produced for this stream. Never blocks."""
         for reply in batch:
             if isinstance(reply, Reply):
                 self._answered(reply)
@@ -231,7 +233,7 @@ class Worker:
         if part is None:
             return
         if reply.failure is not None:
-            self._waiting[-part - 1] = part  # a placeholder, so that the part is not asked before the pause is over
+            self._waiting[-part - 1] = part  # a placeholder that prevents polling the shard during the delay
             asyncio.get_running_loop().call_later(RETRY_S, self._ask_again, part)
             return
         handed = _decode(reply.payload)
@@ -261,7 +263,7 @@ class Worker:
         self._request_work()
 
     def _close(self) -> None:
-        """Give back all unfinished asks, so that other workers get them. Called again for those that are being taken."""
+        """Release all unfinished asks for other workers. Called again after a lease request in flight has completed."""
         for ask, part in self._held.items():
             self._released.setdefault(part, []).append(ask)
         self._held = {}

@@ -230,7 +230,7 @@ async def test_a_refusal_names_classes_as_they_can_be_typed(node: ScriptedNode, 
 async def test_owners_check_their_code_without_seeing_that_of_other_spaces(node: ScriptedNode, tmp_path: Path) -> None:
     (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
     node.answers["DeploySpace"] = [{"space": {"name": "note", "code_hash": b"1"}}]
-    node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff needs the role observer for ListSpaces")]
     node.answers["GetSpace"] = [UnknownSpace("no such space")]
     told = await typed(node, tmp_path, "space", "deploy", "note", "note.py", "--check", "--json")
     assert (told.code, told.json["links_broken"]) == (Exit.DONE, None), told.err
@@ -244,7 +244,7 @@ async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(node: Sc
     (tmp_path / "cards.py").write_text(head + view)
     warning = "cards.py:5: callers of the view `hand` can choose `me`"
     node.answers["DeploySpace"] = [{"space": {"name": "cards", "code_hash": b"1"}, "changed": True}]
-    node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff needs the role observer for ListSpaces")]
     node.answers["GetSpace"] = [UnknownSpace("no such space")]
     deployed = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py")
     assert deployed.code == Exit.DONE
@@ -261,7 +261,7 @@ async def test_a_deployment_names_a_parameter_that_can_never_be_sent(node: Scrip
     (tmp_path / "jobs.py").write_text(head + "class Jobs(Document):\n    gate = anyone\n" + view)
     warning = "jobs.py:7: `size`, parameter jobs: Table[Job] cannot be sent; take a list[Job]"
     node.answers["DeploySpace"] = [{"space": {"name": "jobs", "code_hash": b"1"}, "changed": True}]
-    node.answers["ListSpaces"] = [PermissionDenied("owen@staff lacks the role observer for ListSpaces")]
+    node.answers["ListSpaces"] = [PermissionDenied("owen@staff needs the role observer for ListSpaces")]
     node.answers["GetSpace"] = [UnknownSpace("no such space")]
     deployed = await typed(node, tmp_path, "space", "deploy", "jobs", "jobs.py")
     assert deployed.code == Exit.DONE

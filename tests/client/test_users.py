@@ -385,7 +385,7 @@ async def test_a_delegate_acts_for_the_users_of_its_authority_by_its_own_token()
             client.acting_as("jürgen@acme")
 
     async with secure_gateway() as gateway, connect(gateway.address, token=gateway.token(), ca=gateway.ca) as client:
-        with pytest.raises(Unauthenticated, match="nobody but delegates"):
+        with pytest.raises(Unauthenticated, match="only delegates"):
             await client.acting_as("ann@acme").send("text", "a", "echo")
 
 

@@ -48,7 +48,7 @@ async def test_one_too_many_is_told_so_and_served_when_there_is_room(monkeypatch
         assert await over_http2(caller.port, "/-/live") == ("200", b"ok\n"), "a node with many clients must not be restarted"
         assert await asyncio.to_thread(check, f"127.0.0.1:{caller.port}", "/-/live") == ""
         assert "HTTP 429" in await asyncio.to_thread(check, f"127.0.0.1:{caller.port}", "/-/ready")
-        with pytest.raises(Unavailable, match="takes no more: use another node"):
+        with pytest.raises(Unavailable, match="client connections: use another node"):
             async with connect(f"127.0.0.1:{caller.port}", principal="alice@acme", open_timeout_ms=500):
                 pass
 

@@ -55,11 +55,11 @@ def test_a_delegate_is_who_it_says() -> None:
         ("shop@acme", "boss@acme", PermissionDenied, "has a role in this cluster"),
         ("shop@acme", "shop@acme", PermissionDenied, "has a role in this cluster"),
         ("shop@acme", "n1@node", PermissionDenied, "may not act for n1@node"),
-        ("shop@acme", "chat/lobby@moot", Unauthenticated, "the cluster's own"),
+        ("shop@acme", "chat/lobby@moot", Unauthenticated, "reserved"),
         ("shop@acme", "ann", Unauthenticated, "agent@authority"),
         ("shop@acme", "", Unauthenticated, "agent@authority"),
-        ("ann@acme", "ben@acme", Unauthenticated, "nobody but delegates"),
-        ("olga@staff", "ann@acme", Unauthenticated, "nobody but delegates"),
+        ("ann@acme", "ben@acme", Unauthenticated, "only delegates"),
+        ("olga@staff", "ann@acme", Unauthenticated, "only delegates"),
     ],
 )
 def test_nobody_else_can_be_represented(who: str, user: str, error: type[ClusterError], told: str) -> None:
@@ -68,7 +68,7 @@ def test_nobody_else_can_be_represented(who: str, user: str, error: type[Cluster
 
 
 def test_a_delegate_names_one_user() -> None:
-    with pytest.raises(Unauthenticated, match="several were named"):
+    with pytest.raises(Unauthenticated, match="several users"):
         Node().identity.authenticate(PEER, [*shown("shop@acme", "ann@acme"), ("moot-principal", "ben@acme")])
 
 
@@ -80,7 +80,7 @@ def test_users_are_heard_where_their_authority_is() -> None:
     )
     assert node.caller("shop@staff", "ann@acme").spaces == {"chat", "cards"}
     assert node.caller("shop@staff", "ann@acme", spaces=("chat", "text")).spaces == {"chat"}
-    with pytest.raises(PermissionDenied, match="heard in cards, chat only"):
+    with pytest.raises(PermissionDenied, match=r"spaces: cards, chat$"):
         node.caller("shop@staff", "ann@acme", spaces=("text",))
 
 
@@ -98,7 +98,7 @@ def test_the_audit_log_has_both_names_once(caplog: pytest.LogCaptureFixture) -> 
 
 
 def test_a_delegate_gets_no_tokens_of_its_users() -> None:
-    with pytest.raises(PermissionDenied, match="gets no token for others"):
+    with pytest.raises(PermissionDenied, match="cannot get a token"):
         Node().identity.page_token(PEER, shown("shop@acme", "ann@acme"), "chat")
 
 
@@ -108,7 +108,7 @@ async def test_a_stream_lives_as_long_as_the_role_and_is_renewed_for_the_same_us
     try:
         stream.renew(token_of("shop@acme"))
         assert stream.caller.principal == "ann@acme"
-        with pytest.raises(Unauthenticated, match="nobody but delegates"):
+        with pytest.raises(Unauthenticated, match="only delegates"):
             stream.renew(token_of("ann@acme"))
         node.access = replace(ACCESS, grants=())
         node.identity.learn()

@@ -49,8 +49,8 @@ async def test_who_opens_a_page_is_told_in_words_and_programs_in_json() -> None:
         for path, status, told in (
             ("/pages/a/", 401, "Who are you?"),
             ("/pages/a/?as=alice@acme", 500, "This page is broken"),
-            ("/pages/none/?as=alice@acme", 404, "There is nothing here for you"),
-            ("/pages/a/-blob/" + "a" * 64 + "?as=alice@acme", 404, "There is nothing here for you"),
+            ("/pages/none/?as=alice@acme", 404, "Page not found"),
+            ("/pages/a/-blob/" + "a" * 64 + "?as=alice@acme", 404, "Page not found"),
         ):
             page = await browser.get(path, {"accept": OPENS_A_PAGE})
             assert (page.status, page.headers["content-type"]) == (status, "text/html; charset=utf-8")
@@ -61,7 +61,7 @@ async def test_who_opens_a_page_is_told_in_words_and_programs_in_json() -> None:
             program = await browser.get(path, {"accept": "*/*"})
             assert (program.status, program.error["reason"] in shown.text) == (status, True)
         foreign = await browser.get("/pages/a/", {"accept": OPENS_A_PAGE, "host": "evil.example"})
-        assert (foreign.status, "You may not open this" in Shown(foreign.body).text) == (403, True)
+        assert (foreign.status, "do not have access" in Shown(foreign.body).text) == (403, True)
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", "</title><b>", "{title} %s &amp;"])

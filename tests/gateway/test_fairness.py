@@ -157,5 +157,5 @@ def test_who_is_refused_a_stream_is_named_in_the_log_once(caplog: pytest.LogCapt
     for _ in range(3):
         with pytest.raises(Overloaded):
             Asker(fair, "eve@acme")
-    assert caplog.messages == ["eve@acme has principal_streams_max = 2 streams, and is refused until it closes some"]
+    assert caplog.messages == ["eve@acme has principal_streams_max = 2 streams; new streams are rejected until it closes some"]
     assert fair.streams == {"eve@acme": 2, "ann@acme": 1}

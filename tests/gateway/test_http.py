@@ -505,17 +505,17 @@ async def test_waiting_is_worth_it_where_retry_after_says_so() -> None:
         browser.backend.failing = [Unavailable("lost", applied=Applied.UNKNOWN), Overloaded("full", retry_after_ms=2500)]
         full = await browser.post("/notes/one/raw", b"x")
         assert (full.status, full.error["applied"]) == (429, "unknown")
-        assert "if it had none, read the document first" in full.error["next"]
+        assert "read the document first" in full.error["next"]
         browser.backend.failing = [OutcomeUnknown("used before", key="forgotten")]
         forgotten = await browser.post("/notes/one/raw", b"x")
         assert (forgotten.status, forgotten.reason) == (409, "OUTCOME_UNKNOWN")
-        assert "do not send it again" in forgotten.error["next"]
+        assert "do not retry" in forgotten.error["next"]
         browser.backend.mute = True
         late = await browser.get("/notes/one/")
         assert (late.status, late.reason, late.headers["retry-after"]) == (503, "UNAVAILABLE", "1")
         lost = await browser.post("/notes/one/raw", b"x")
         assert (lost.status, lost.reason, lost.error["applied"]) == (504, "OUTCOME_UNKNOWN", "unknown")
-        assert "if it had none, read the document first" in lost.error["next"]
+        assert "read the document first" in lost.error["next"]
 
 
 @pytest.mark.parametrize(

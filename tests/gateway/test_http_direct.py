@@ -311,7 +311,7 @@ async def test_a_header_cannot_add_others(monkeypatch: pytest.MonkeyPatch, caplo
             writer.write(written(browser, ("GET", "/notes/one/", b"", {})))
             assert await asyncio.wait_for(reader.read(), TIMEOUT_S) == b""
             writer.close()
-    assert caplog.text.count("a response was not sent") == 3
+    assert caplog.text.count("cannot send a response") == 3
 
 
 async def test_a_connection_without_further_requests_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -347,7 +347,7 @@ async def test_requests_under_way_have_a_bound(monkeypatch: pytest.MonkeyPatch) 
         waiting = [asyncio.create_task(ask(browser, asked)) for ask in (over_http2, over_http2)]
         await eventually(lambda: len(browser.backend.seen) == before + 2)
         for ask in (over_http1, over_http2):
-            assert b"2 requests are under way" in await ask(browser, asked)
+            assert b"2 concurrent requests" in await ask(browser, asked)
         await asyncio.gather(*waiting)
         browser.backend.mute = False
         for ask in (over_http1, over_http2):

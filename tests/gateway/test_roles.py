@@ -79,7 +79,7 @@ def test_roles_allow_what_the_manual_says_and_nothing_else() -> None:
 
 
 def test_a_refusal_names_the_role_and_how_to_get_it() -> None:
-    with pytest.raises(PermissionDenied, match=r"lacks the role observer .* moot access grant alice@staff observer") as raised:
+    with pytest.raises(PermissionDenied, match=r"role observer .* moot access grant alice@staff observer") as raised:
         check_role(ACCESS, NOBODY, "ListShards", {})
     assert raised.value.details == {"role": "observer"}
 

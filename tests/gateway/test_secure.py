@@ -309,9 +309,9 @@ async def exchange(port: int, data: bytes) -> bytes:
 async def test_a_browser_without_tls_is_told_so(request_: bytes) -> None:
     async with serving_securely() as caller:
         answer = await exchange(caller.port, request_)
-        assert await over_http2(caller.port, "/") == ("400", b"this port speaks TLS: use https://\n")
+        assert await over_http2(caller.port, "/") == ("400", b"this port requires TLS: use https://\n")
     assert answer.startswith(b"HTTP/1.1 400 ")
-    assert answer.endswith(b"this port speaks TLS: use https://\n")
+    assert answer.endswith(b"this port requires TLS: use https://\n")
 
 
 async def test_a_client_with_tls_at_a_plain_port_learns_that_there_is_none(caller: Caller) -> None:

@@ -177,7 +177,7 @@ async def test_a_first_frame_that_is_no_message_is_refused_as_that(caller: Calle
     call = caller.stream()
     await call.write(GARBAGE[0])
     await ending_of(call)
-    assert await call.details() == "these 2 bytes are not a cluster.v1.SessionRequest"
+    assert "2 bytes as cluster.v1.SessionRequest" in await call.details()
 
 
 async def test_a_stream_ends_with_its_reason_also_while_its_first_frame_is_on_its_way(caller: Caller) -> None:
@@ -506,7 +506,7 @@ async def test_a_client_has_more_time_for_a_frame_as_long_as_it_takes_some_of_it
     context: Any = Context()
     session = session_over(context, Limits(write_timeout_ms=1))
     writing = asyncio.ensure_future(session._write_frame(wire.SessionResponse(goaway=wire.GoAway(reason="x" * 1000))))
-    with pytest.raises(Overloaded, match="does not read"):
+    with pytest.raises(Overloaded, match="stopped reading"):
         await asyncio.wait_for(session._ended, 60)
     writing.cancel()
     assert not left
@@ -520,7 +520,7 @@ async def test_a_client_that_does_not_even_take_the_first_frame_is_ended_after_a
 
     context: Any = SimpleNamespace(peer=lambda: "ipv4:127.0.0.1:1", read=read, write=lambda frame: asyncio.Event().wait())
     session = session_over(context, Limits(write_timeout_ms=50))
-    with pytest.raises(Overloaded, match="does not read"):
+    with pytest.raises(Overloaded, match="stopped reading"):
         await asyncio.wait_for(session.run(), 60)
 
 

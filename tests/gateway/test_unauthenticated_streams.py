@@ -33,7 +33,7 @@ async def test_strangers_are_told_health_and_protocol_and_nothing_else() -> None
 
 
 async def test_streams_without_a_token_have_few_places(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "OpenToAll", lambda: UnauthenticatedStreamLimiter(2))
+    monkeypatch.setattr(server, "UnauthenticatedStreamLimiter", lambda: UnauthenticatedStreamLimiter(2))
     async with serving_securely() as caller:
         health = health_pb2_grpc.HealthStub(caller.channel)
         reflection = reflection_pb2_grpc.ServerReflectionStub(caller.channel)

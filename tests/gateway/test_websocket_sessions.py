@@ -72,15 +72,15 @@ async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (b"garbage", "cannot be read"),
-        (b"[]", "cannot be read"),
-        (b"\xff", "cannot be read"),
+        (b"garbage", "cannot decode"),
+        (b"[]", "cannot decode"),
+        (b"\xff", "cannot decode"),
         (b'{"operations":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
         (b'{"x":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
-        (b'{"operations":{}}', "cannot be read"),
-        (b'{"operations":[{"id":-1}]}', "cannot be read"),
-        (b'{"operations":[{"id":1,"read":{"consistency":"whatever"}}]}', "cannot be read"),
-        (b'{"metadata":{"moot-principal":["bob@acme"]}}', "cannot be read"),
+        (b'{"operations":{}}', "cannot decode"),
+        (b'{"operations":[{"id":-1}]}', "cannot decode"),
+        (b'{"operations":[{"id":1,"read":{"consistency":"whatever"}}]}', "cannot decode"),
+        (b'{"metadata":{"moot-principal":["bob@acme"]}}', "cannot decode"),
         (json.dumps({"operations": 2 * asked(9, read={})["operations"]}).encode(), "in use"),
     ],
 )
@@ -100,7 +100,7 @@ async def test_a_frame_of_very_many_operations_is_not_read_to_its_end(caller: Ca
         assert (await page.refusal())["details"]["limit"] == "operations_max"
     async with session(caller.port) as page:
         page.frame(b'{"sends":[{"payloads":[%b1]}]}' % (b"1," * 400_000))
-        assert "runs" in (await page.refusal())["message"]
+        assert "`sends`" in (await page.refusal())["message"]
 
 
 async def test_frames_that_break_the_rules_of_websockets_get_a_reason(caller: Caller) -> None:
@@ -122,7 +122,7 @@ def test_very_many_frames_at_once_are_not_read_to_their_end() -> None:
     ping = bytes([0x80 | PING, 0x80, *bytes(4)])
     assert list(incoming.receive(ping * 4000)) == []
     assert len(incoming.answers()) == 2 * 4000
-    with pytest.raises(InvalidRequest, match="at once"):
+    with pytest.raises(InvalidRequest, match="in one read"):
         list(incoming.receive(ping * 40_000))
     assert len(incoming.answers()) < 2 * 5000
 

@@ -190,7 +190,7 @@ async def test_users_are_heard_in_the_spaces_of_their_authority_only() -> None:
         page = gateway.identity.page_token(PEER, [("authorization", f"Bearer {token}")], "chat")
         assert gateway.caller(page) == Caller(f"{provider.agent}@acme", frozenset(("chat",)))
         await add(node, provider, keys=published(provider), spaces=["cards"])
-        with pytest.raises(PermissionDenied, match="heard in cards only"):
+        with pytest.raises(PermissionDenied, match=r"spaces: cards$"):
             gateway.caller(page)
 
 

@@ -24,7 +24,7 @@ async def test_a_program_posts_a_film_and_reads_a_range_of_it() -> None:
     async with serving(Path(album.__file__)) as page:
         assert (await page.send("alice", "write", text="tea")).status == 200
         form = await page.post("/album/main/-upload?as=alice", b"--x--", content_type="multipart/form-data; boundary=x")
-        assert (form.status, "no form" in form.json["error"]["message"]) == (400, True)
+        assert (form.status, "not a form" in form.json["error"]["message"]) == (400, True)
         named = await page.post("/album/main/-upload?as=alice", FILM, content_type="video/mp4")
         assert named.status == 200, named.body
         hung = await page.send("alice", "hang", picture=named.json)
