@@ -1,31 +1,32 @@
 """Raft for one group, as a deterministic state machine: `core.Raft.step(event, now_ms) -> Effects`.
 
-It has no clock, socket or disk. Its owner (`cluster/shard`) reports events, and carries out the effects: it sends messages and
-writes to disk. Heartbeats, snapshot transfers and the applying of entries are the owner's work too.
+The package performs no I/O and reads no clock. The code that drives it, called the owner (`cluster/shard`), reports events and
+carries out the effects by sending messages and writing to disk. The owner also handles heartbeats, transfers snapshots and
+applies entries.
 
-    messages       what replicas send each other and store
-    events         the input of a step, and the interfaces to liveness and to the stored log
+    messages       the messages and durable values of the protocol
+    events         the input of a step, and the interfaces to node liveness and the stored log
     effects        the output of a step
     config         the settings
-    core           `Raft`: the tables of handlers, the numbering of writes, and the properties for the owner
-    state          all fields of one replica, and the methods that change what must be durable
+    core           `Raft`: dispatch tables, write numbering, and the owner's API
+    state          the state of one replica, and the methods that change its durable part
     roles          the transitions between follower, pre-candidate, candidate and leader
-    election       votes, pre-votes, and the fast replacement of a lost leader
-    follower       how a follower's log follows the leader's, by entries and by snapshots
-    replication    how a leader sends entries, commits them, and checks its quorum
-    progress       what a leader knows of one follower
-    configuration  the voters and learners of a group, and the allowed changes
-    lineage        where a log forked from earlier histories, after it lost its majority
-    membership     how a leader carries out a configuration change
+    election       votes, pre-votes and fast failover
+    follower       the follower's handling of AppendEntries and snapshots
+    replication    the leader's log replication, commitment and CheckQuorum
+    progress       the leader's view of one follower's log
+    configuration  the voters and learners of a group, and the rules for changing them
+    lineage        the points at which a log forked from earlier histories after a quorum loss
+    membership     the leader's side of a configuration change
     transfer       leadership transfer
-    reads, lease   linearizable reads without a log entry: by ReadIndex, and by a lease
-    quiescence     replicas without work sleep: they have no timer
-    quorum, log    majorities; the log in memory
+    reads, lease   linearizable reads without a log entry, by ReadIndex or under a lease
+    quiescence     stopping the timers of idle replicas
+    quorum, log    quorum arithmetic; the in-memory log
 
-docs/internals/raft.md gives the reasons and the differences from the paper, core.py the duties of the owner. "Paper" is Ongaro
-and Ousterhout (2014), "thesis" is Ongaro (2014). "Trap" is a mistake of other implementations, numbered in
-docs/internals/raft-traps.md.
+docs/internals/raft.md explains the design and the differences from the paper, and core.py lists the owner's obligations.
+"Paper" refers to Ongaro and Ousterhout (2014), "thesis" to Ongaro (2014), and "trap" to a bug in other implementations, as
+numbered in docs/internals/raft-traps.md.
 
-Invariants: election safety, log matching, leader completeness and state machine safety (paper, figure 3). They hold when
-replicas crash and when messages are lost, repeated or reordered, as long as everything reported durable stays durable.
+Invariants: election safety, log matching, leader completeness and state machine safety (paper, figure 3). They hold despite
+crashes and lost, duplicated or reordered messages, provided that writes reported as durable are never lost.
 """

@@ -1,7 +1,6 @@
-"""The settings of Raft. All groups of a node share one `RaftConfig`.
+"""Raft settings. All groups on a node share one `RaftConfig`.
 
-The settings change when messages are sent and how large they are, never what a group decides. So replicas with different
-settings work together.
+The settings affect the timing and size of messages, but never safety, so replicas with different settings can interoperate.
 """
 
 from __future__ import annotations
@@ -16,38 +15,40 @@ MIB = 1024 * KIB
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """Raises ConfigurationInvalid when a value is out of its range.
+    """The timeouts and flow control limits of Raft. Raises ConfigurationInvalid if a value is out of range.
 
-    election_timeout_ms_min, election_timeout_ms_max: a follower that has not heard its leader for a random time in this range
-        starts an election. A leader without a quorum for the minimum steps down. A voter that heard its leader within the
-        minimum refuses votes. The minimum must be above ordinary pauses (fsync, garbage collection: 50 to 200 ms) and at least
-        six heartbeats, or healthy leaders are deposed. Fast failover comes from `LeaderLost`, not from here. 10 <= min < max.
-    stagger_ms: the time between the campaigns of two candidates after `LeaderLost`. More than a vote round trip with its
-        fsync, or candidates split the votes. > 0.
-    notice_after_ms: so long a commit index waits for entries that take it along to the followers; then it is sent alone. With 0
-        it leaves at once, in a message of its own. Followers apply later by this time while nothing follows. >= 0.
-    resend_timeout_ms: after this time without an answer, a follower gets an empty probe. A few round trips and an fsync; below
-        the election timeout, or one lost message could cost the leadership. 1 <= resend < election min.
-    snapshot_retry_ms: the pause before a follower is probed again whose snapshot transfer failed. > 0.
-    append_bytes_max: the size of the entries in one AppendEntries. Large messages cost less per entry, small ones delay other
-        groups less.
-    window_appends: how many AppendEntries may be in flight to one follower. Few on purpose: entries that wait form larger
-        batches, and each batch costs the follower one fsync. 1..64.
-    window_bytes_max: while more bytes are in flight to a follower, no further message is sent. >= append_bytes_max.
-    inflight_bytes_max: the same for all followers together, so that they cannot fill the node's queues. A follower with nothing
-        in flight may always get one message. >= append_bytes_max.
-    uncommitted_bytes_max: further proposals are refused as Overloaded; the first one is always accepted. > 0.
-    overloaded_retry_ms: the pause that an Overloaded refusal asks for. > 0.
-    tail_bytes_max: how many bytes of recent entries stay in memory, for followers and for apply. Older ones are read from disk.
-        Entries that are not durable or not applied stay in any case.
-    promotion_lag_entries: a learner that lacks more entries does not become a voter. It would need them before the new
-        configuration can commit anything. >= 0.
-    reads_pending_max: how many reads may wait for a quorum; more are refused. > 0.
-    lease_reads: promise leaders not to vote for others, and answer reads by a lease if there is one (see `cluster.raft.lease`).
-        A lease needs the promises of a quorum. If too few replicas have this setting, reads go by rounds.
-    lease_drift_ms: how far two clocks may drift apart within a minimum election timeout. Leases are shorter by this time.
+    election_timeout_ms_min, election_timeout_ms_max: a follower starts an election after a random time in this range without
+        contact with its leader. A leader steps down after the minimum without a quorum, and a voter rejects vote requests
+        within the minimum after contact with its leader. The minimum must exceed ordinary pauses (fsync, garbage collection: 50
+        to 200 ms) and span at least six heartbeats, or healthy leaders are deposed. Fast failover relies on `LeaderLost`, not
+        on these timeouts. 10 <= min < max.
+    stagger_ms: the delay between the campaigns of successive candidates after `LeaderLost`. It must exceed the round trip of a
+        vote, including the fsync, to avoid split votes. > 0.
+    notice_after_ms: how long a new commit index waits to be piggybacked on entries before it is sent in a separate message. 0
+        sends it immediately. If no entries follow, followers apply correspondingly later. >= 0.
+    resend_timeout_ms: how long the leader waits for a response before it sends an empty probe. It should cover a few round
+        trips and an fsync, and be below the election timeout, or one lost message could depose the leader.
+        1 <= resend < election min.
+    snapshot_retry_ms: the delay before a follower is probed again after a failed snapshot transfer. > 0.
+    append_bytes_max: the maximum size of the entries in one AppendEntries. Large messages cost less per entry, while small ones
+        delay other groups less.
+    window_appends: the maximum number of AppendEntries in flight to one follower. It is deliberately small: waiting entries
+        form larger batches, and each batch costs the follower one fsync. 1..64.
+    window_bytes_max: the leader stops sending to a follower while this many bytes are in flight to it. >= append_bytes_max.
+    inflight_bytes_max: the corresponding limit for all followers together, which keeps them from filling the node's queues. A
+        follower with nothing in flight can always be sent one message. >= append_bytes_max.
+    uncommitted_bytes_max: proposals beyond this limit are rejected with Overloaded. The first one is always accepted. > 0.
+    overloaded_retry_ms: the retry delay that an Overloaded error specifies. > 0.
+    tail_bytes_max: the size of the recent entries that are cached for replication and apply. Older entries are read from disk.
+        Entries that are not yet durable or applied always stay in memory.
+    promotion_lag_entries: the maximum lag at which a learner can be promoted. The new configuration may be unable to commit
+        until the learner has caught up. >= 0.
+    reads_pending_max: the maximum number of reads that wait for a quorum. Further reads are rejected. > 0.
+    lease_reads: whether to grant lease promises as a voter and serve reads under a lease as a leader (see
+        `cluster.raft.lease`). A lease needs promises from a quorum, so reads use ReadIndex if too few replicas enable this.
+    lease_drift_ms: the maximum drift between two clocks within a minimum election timeout. Leases are shortened by this amount.
         0 <= drift < election min.
-    invariants_checked: run the expensive assertions too after every step (tests and simulation).
+    invariants_checked: whether to also run the expensive assertions after every step (for tests and simulation).
     """
 
     election_timeout_ms_min: float = 1_000.0
@@ -90,4 +91,4 @@ class RaftConfig:
 
 def _check(holds: bool, rule: str) -> None:
     if not holds:
-        raise ConfigurationInvalid(f"raft configuration: {rule} does not hold")
+        raise ConfigurationInvalid(f"the Raft settings must satisfy {rule}")

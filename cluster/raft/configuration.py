@@ -1,19 +1,19 @@
-"""The rules of configuration changes, and the encoding of configurations in the log (paper section 6, thesis 4).
+"""The rules for configuration changes, and the encoding of configurations in the log (paper section 6, thesis 4).
 
-A change of voters goes through a joint configuration. There `voters` are the new voters and `outgoing` the old ones, and
-elections and commits need a majority of each (thesis 4.3). A change of learners alone needs no joint configuration, because no
-quorum changes.
+A change of voters uses joint consensus. In a joint configuration, `voters` holds the new voters and `outgoing` the old ones,
+and elections and commits need a majority of each (thesis 4.3). A change that affects only learners needs no joint
+configuration, because the quorum stays the same.
 
-    add       a new replica starts as a learner: a voter that lacks the log would only hold up commits (trap 44)
-    promote   learner to voter, through a joint configuration
-    demote    voter to learner, through a joint configuration; it goes on voting in `outgoing` until that is left
-    remove    learners only, so that no replica is removed while it still counts for a quorum
+    add       a new replica starts as a learner, because a voter with an empty log would delay commits (trap 44)
+    promote   learner to voter, by joint consensus
+    demote    voter to learner, by joint consensus; it still votes in `outgoing` until the joint configuration ends
+    remove    learners only, so that no replica is removed while it counts toward a quorum
 
-An entry with a configuration begins with the byte 0xC1, followed by msgpack. Other entries are msgpack arrays of the owner, and
-MessagePack never uses 0xC1, so the two cannot be confused. Proposals that begin with 0xC1 are refused all the same.
+A configuration entry is the byte 0xC1 followed by MessagePack. The owner's entries are MessagePack arrays, and MessagePack
+never uses 0xC1, so the two cannot be confused. Proposals that begin with 0xC1 are still rejected.
 
-Invariant: every step of `next_configuration` and `leave_joint` keeps some voter majority of the one configuration intersecting
-every voter majority of the other. Ids only rise: `highest` outlives the replica that had it (trap 12).
+Invariants: across each step of `next_configuration` and `leave_joint`, every quorum of the old configuration intersects every
+quorum of the new one. Replica IDs only increase: `highest` is kept after its replica is removed (trap 12).
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from cluster.raft.messages import Configuration, Places, Run
 
 TAG = 0xC1
 MEMBERS_MAX = 64
-"""Voters and learners of one group."""
+"""The maximum number of voters and learners in one group."""
 OTHERS_SHARED_MAX = 1024
-"""How many results of `others_of` are kept for sharing."""
+"""The size of the cache that lets groups share the results of `others_of`."""
 _TAG_BYTES = bytes([TAG])
 
 
@@ -41,24 +41,24 @@ _decode = msgspec.msgpack.Decoder(Configuration).decode
 
 
 def encode(configuration: Configuration) -> bytes:
-    """The payload of a configuration entry."""
+    """Return the payload of a configuration entry."""
     return _TAG_BYTES + _encode(configuration)
 
 
 def decode(payload: bytes) -> Configuration:
-    """Raises InvalidRequest when the payload is not a sound configuration entry."""
+    """Decode a configuration entry. Raises InvalidRequest if it is malformed or inconsistent."""
     if payload[:1] != _TAG_BYTES:
-        raise InvalidRequest("an entry is not the configuration that it should be")
+        raise InvalidRequest("the entry is not a configuration entry")
     try:
         configuration = _decode(memoryview(payload)[1:])
     except UNDECODABLE as error:
-        raise InvalidRequest(f"a configuration entry cannot be read: {error}") from error
+        raise InvalidRequest(f"cannot decode a configuration entry: {error}") from error
     check(configuration)
     return configuration
 
 
 def entries_in(run: Run) -> list[tuple[LogIndex, Configuration]]:
-    """Configuration entries of a run with their indexes. Raises InvalidRequest for one that is not sound."""
+    """Return the configurations in a run, with their indexes. Raises InvalidRequest if one is invalid."""
     if max(run.payloads) < _TAG_BYTES:
         return []  # the common case: one comparison per entry, in C
     return [
@@ -69,35 +69,35 @@ def entries_in(run: Run) -> list[tuple[LogIndex, Configuration]]:
 
 
 def is_reserved(payloads: list[bytes]) -> bool:
-    """Whether one of these payloads would be read as a configuration."""
+    """Whether any of these payloads would be interpreted as a configuration."""
     return max(payloads) >= _TAG_BYTES and any(payload[:1] == _TAG_BYTES for payload in payloads)
 
 
 def without_configurations(run: Run) -> Run:
-    """The run as the owner sees it: configurations are empty payloads, with nothing to apply."""
+    """Return the run as the owner sees it, with configurations replaced by empty payloads."""
     return Run(run.first_index, run.term, [b"" if payload[:1] == _TAG_BYTES else payload for payload in run.payloads])
 
 
 def voters_of(configuration: Configuration) -> tuple[ReplicaId, ...]:
-    """All voters, the outgoing ones included, sorted."""
+    """Return all voters, including outgoing ones, sorted."""
     if not configuration.outgoing:
         return configuration.voters
     return tuple(sorted({*configuration.voters, *configuration.outgoing}))
 
 
 def members_of(configuration: Configuration) -> tuple[ReplicaId, ...]:
-    """All replicas that get the log: voters, outgoing voters and learners. Sorted."""
+    """Return all replicas that receive the log (voters, outgoing voters and learners), sorted."""
     return tuple(sorted({*configuration.voters, *configuration.learners, *configuration.outgoing}))
 
 
 @lru_cache(maxsize=OTHERS_SHARED_MAX)
 def others_of(configuration: Configuration, replica: ReplicaId) -> tuple[ReplicaId, ...]:
-    """All members except `replica`, sorted. Equal groups, of which a node has thousands, share one tuple."""
+    """Return all members except `replica`, sorted. Cached so that thousands of identical groups can share one tuple."""
     return tuple(member for member in members_of(configuration) if member != replica)
 
 
 def highest_of(configuration: Configuration) -> ReplicaId:
-    """The highest id that the group has ever used."""
+    """Return the highest replica ID that the group has ever used."""
     return max(configuration.highest, *members_of(configuration), ReplicaId(0))
 
 
@@ -105,75 +105,78 @@ def check(configuration: Configuration) -> None:
     """Raise InvalidRequest unless the configuration is consistent."""
     for ids in (configuration.voters, configuration.learners, configuration.outgoing):
         if any(a >= b for a, b in pairwise(ids)) or (ids and ids[0] <= 0):
-            raise InvalidRequest("ids of a configuration are positive, sorted and each there once")
+            raise InvalidRequest("the replica IDs in a configuration must be positive, sorted and unique")
     if not configuration.voters:
-        raise InvalidRequest("a group needs voters")
+        raise InvalidRequest("the configuration must have at least one voter")
     if set(configuration.voters) & set(configuration.learners):
-        raise InvalidRequest("a replica is either a voter or a learner")
+        raise InvalidRequest("a replica cannot be both a voter and a learner")
     if not set(configuration.outgoing) <= {*configuration.voters, *configuration.learners}:
-        raise InvalidRequest("an outgoing voter stays at least a learner")
+        raise InvalidRequest("an outgoing voter must remain a voter or a learner")
     if len(members_of(configuration)) > MEMBERS_MAX:
-        raise InvalidRequest(f"a group has at most {MEMBERS_MAX} replicas")
+        raise InvalidRequest(f"at most {MEMBERS_MAX} replicas are allowed in a Raft group")
     configuration.lineage.check()
     if configuration.places:
         if tuple([replica for replica, _ in configuration.places]) != members_of(configuration):
-            raise InvalidRequest("places name every replica of the group once, sorted, and no other")
+            raise InvalidRequest("the placement must list exactly the replicas of the group, sorted by ID")
         if len({node for _, node in configuration.places}) != len(configuration.places):
-            raise InvalidRequest("a node holds at most one replica of a group")
+            raise InvalidRequest("a node cannot host more than one replica of a Raft group")
 
 
 def next_configuration(
     now: Configuration, voters: tuple[ReplicaId, ...], learners: tuple[ReplicaId, ...], places: Places = ()
 ) -> Configuration:
-    """The first configuration on the way from `now` to these voters and learners: a joint one if voters change, else the goal.
+    """Return the first configuration of a change from `now` to the given voters and learners.
 
-    places: the nodes of new replicas. Raises ChangePending inside a joint configuration, InvalidRequest when the goal is not
-    consistent or needs more than one change.
+    The result is a joint configuration if the voters change, and otherwise the target itself. `places` gives the nodes of new
+    replicas. Raises ChangePending if `now` is joint, and InvalidRequest if the target is inconsistent or needs more than one
+    change.
     """
     if now.outgoing:
-        raise ChangePending("a joint configuration must be left first")
+        raise ChangePending("cannot change membership while a joint configuration is in effect")
     old, highest = {*now.voters, *now.learners}, highest_of(now)
     new = {*voters, *learners}
     for replica in sorted(new - old):
         if replica <= highest:
-            raise InvalidRequest(f"replica id {replica} was used before: ids up to {highest} are never used again")
+            raise InvalidRequest(f"cannot reuse replica ID {replica}: new IDs must be greater than {highest}")
         if replica in voters:
-            raise InvalidRequest(f"replica {replica} is new: it starts as a learner")
+            raise InvalidRequest(f"replica {replica} is new and must start as a learner")
     for replica in now.voters:
         if replica not in new:
-            raise InvalidRequest(f"replica {replica} votes: demote it to a learner before it is removed")
+            raise InvalidRequest(f"cannot remove replica {replica}: it is a voter; demote it to a learner first")
     highest = max(highest, *new, ReplicaId(0))
     goal = Configuration(voters, learners, (), highest, _placed(now, new, places), now.recovered, now.lines, now.inherited)
     check(goal)
     if (voters, learners) == (now.voters, now.learners):
-        raise InvalidRequest("that is the configuration already")
+        raise InvalidRequest("the requested configuration is already in effect")
     if voters == now.voters:
         return goal
     return msgspec.structs.replace(goal, outgoing=now.voters)
 
 
 def _placed(now: Configuration, members: set[ReplicaId], places: Places) -> Places:
-    """The nodes of these members. A replica never changes its node."""
+    """Return the node of each member. A replica never changes its node."""
     known: dict[ReplicaId, NodeId] = dict(now.places)
     for replica, node in places:
         if known.setdefault(replica, node) != node:
-            raise InvalidRequest(f"replica {replica} runs at {known[replica]} and does not move; add another one at {node}")
+            raise InvalidRequest(f"cannot move replica {replica} from {known[replica]}; add a new replica on {node} instead")
     return tuple(sorted((replica, node) for replica, node in known.items() if replica in members))
 
 
 def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index: LogIndex, line: int = 0) -> Configuration:
-    """The configuration with which a group goes on from one survivor after it lost its majority. Entry `index` holds it.
-    line: see `Lineage.forked`, which raises InvalidRequest.
+    """Return the configuration with which a group continues from one surviving replica after a quorum loss.
 
-    This is the only step that breaks the invariant of this module. The caller makes sure that no majority of `now` ever comes
-    back (`cluster.placement.recovery`).
+    index: the index of the entry that holds the configuration.
+    line: passed to `Lineage.forked`, which raises InvalidRequest if it is out of range.
+
+    This is the only step that violates the module's invariant. The caller must ensure that no majority of `now` can ever form
+    again (`cluster.placement.recovery`).
     """
-    assert survivor > highest_of(now), "the survivor goes on under an id that the group never used"
+    assert survivor > highest_of(now), "the survivor must continue under an unused replica ID"
     lineage = now.lineage.forked(index, line)
     return Configuration((survivor,), (), (), survivor, ((survivor, node),), lineage.forks, lineage.lines)
 
 
 def leave_joint(joint: Configuration) -> Configuration:
-    """The configuration after a joint one: C_new of thesis 4.3."""
-    assert joint.outgoing, "only a joint configuration is left"
+    """Return the configuration that follows a joint one: C_new in thesis 4.3."""
+    assert joint.outgoing, "the configuration must be joint"
     return msgspec.structs.replace(joint, outgoing=())

@@ -1,38 +1,38 @@
-"""One replica of one Raft group. Only `Raft.step(event, now_ms) -> Effects` changes it.
+"""The entry point of the Raft state machine: `Raft.step(event, now_ms) -> Effects` drives one replica of one group.
 
-Two tables give the handler for each event and each message in each role. `_ignore` stands where the event is possible and
-rightly does nothing. `_contradiction` stands where a message would break Raft's guarantees.
+Two dispatch tables select the handler for each event and message in each role. `_ignore` marks events that can occur but need
+no action. `_contradiction` marks messages that imply a violation of Raft's guarantees.
 
-Terms are compared before the table is used (paper 5.1). A message of a higher term first makes this replica a follower. One of
-a lower term is refused or dropped. Votes are an exception: a voter that hears its leader does not enter the candidate's term
-(thesis 4.2.3).
+Terms are compared before dispatch (paper 5.1). A message with a higher term first turns this replica into a follower, and one
+with a lower term is rejected or dropped. Vote requests are the exception: a voter in contact with its leader does not adopt the
+candidate's term (thesis 4.2.3).
 
-Invariant: all durable changes of a step are in one Persist with the number (term, sequence). They count only after `Persisted`
-has come with that number (traps 5, 6, 7).
+Invariant: all durable changes of a step are in one Persist, identified by (term, sequence). They count only after the matching
+`Persisted` event arrives (traps 5, 6, 7).
 
-What the owner of a core must do:
+The owner has these obligations:
 
-1. Construct it with what is durable: hard state and log as found, `configuration` as of the log's snapshot (or the group's
-   first one), `applied` as of the state machine. A log shorter than `applied` raises `LogLost`: do not repair it (traps 11,
-   14).
-2. Step one event at a time, and never with a smaller `now_ms`. Step `Deadline` when `deadline_ms` has come; read
-   `deadline_ms` after each step.
+1. Construct the replica from durable state: the stored hard state and log, the `configuration` at the log's snapshot (or the
+   group's initial one), and the state machine's `applied` index. A log that ends before `applied` raises `LogLost`; do not
+   repair it (traps 11, 14).
+2. Step one event at a time, and never decrease `now_ms`. Read `deadline_ms` after each step, and step `Deadline` when it is
+   reached.
 3. Write each `Persist` as one atomic batch, in order, and make it visible to `LogStorage` before the next step. Report
-   `Persisted` only after the fsync. After a failed fsync, end the process (trap 9).
+   `Persisted` only after the fsync. If an fsync fails, exit the process (trap 9).
 4. Send `send_now` at any time, and `send_after_persist` only after all writes so far are durable.
 5. Apply committed entries in order, then call `applied_to`. Skip empty payloads.
-6. On `effects.configuration`, map its members to nodes before sending. An older configuration may come back. A removed
-   replica receives nothing more and may never learn of its removal: remove it yourself.
-7. Answer a read from `reads_ready` once `applied >= index`. Start a liveness round at once on `round_needed`, and step
-   `PeerAcked` while reads wait. A round with the same send time as a read must have left after that read was stepped. For
-   `reads_leased`, compute the answer, read the clock, and send it only if `lease_holds` then; otherwise ask again with
-   `by_lease=False`, or drop it.
-8. On `snapshot_to`, send a snapshot of what is applied, with `configuration_at(applied)` in its meta, not the newest
-   configuration (trap 47). At the receiver ask `needs_snapshot`, and in the same turn switch state, log and meta in one
-   write and step `SnapshotInstalled`. Report `SnapshotFailed` if it ends otherwise.
-9. Step `LivenessChanged` for sleeping replicas whenever what they rely on may have ended. Step `PeerUnreachable` when
-   messages may have been lost, and `LeaderLost` on evidence only.
-10. Stop the group on `StorageDamaged`: something durable contradicts Raft's guarantees.
+6. On `effects.configuration`, map its members to nodes before sending. The replica may revert to an older configuration. A
+   removed replica receives no more messages and may never learn of its removal, so the owner must remove it.
+7. Serve a read from `reads_ready` once `applied >= index`. On `round_needed`, start a heartbeat round immediately, and step
+   `PeerAcked` while reads are pending. A round with the same timestamp as a read must have been sent after that read was
+   stepped. For `reads_leased`, compute the result, read the clock, and respond only if `lease_holds` at that time. Otherwise
+   retry with `by_lease=False`, or drop the read.
+8. On `snapshot_to`, send a snapshot of the applied state whose metadata has `configuration_at(applied)`, not the latest
+   configuration (trap 47). On the receiver, call `needs_snapshot`, and in the same turn replace state, log and metadata in one
+   write and step `SnapshotInstalled`. Report any other outcome as `SnapshotFailed`.
+9. Step `LivenessChanged` for quiesced replicas whenever the liveness that they rely on may have changed. Step `PeerUnreachable`
+   when messages may have been lost, and `LeaderLost` only on evidence.
+10. Stop the group on `StorageDamaged`, which means that durable state contradicts Raft's guarantees.
 """
 
 from __future__ import annotations
@@ -90,30 +90,30 @@ if TYPE_CHECKING:
 
 _EventHandler = Callable[[State, Any, float], None]
 _MessageHandler = Callable[[State, ReplicaId, Any, float], None]
-# `Any`, because handlers of different events have no common type. A test compares their annotations with the tables' keys.
+# Handlers take `Any` because different events have no common type. A test compares their annotations with the table keys.
 
 
 _NOT_WAKING: frozenset[type[Event]] = frozenset((Deadline, PeerAcked))
-"""Events that do not wake a sleeping replica: it has no deadline, and no read that waits for an acknowledgement."""
+"""Events that do not wake a quiesced replica, which has no deadline and no pending reads."""
 
 
 def _ignore(state: State, event: object, now_ms: float) -> None:
-    """The event is possible in this role and changes nothing."""
+    """Ignore an event that can occur in this role but needs no action."""
 
 
 def _ignore_message(state: State, sender: ReplicaId, message: object, now_ms: float) -> None:
-    """The message is possible in this role, late or repeated, and changes nothing."""
+    """Ignore a delayed or duplicated message that can arrive in this role."""
 
 
 def _refuse(state: State, event: object, now_ms: float) -> None:
-    """Only the leader can do what was asked."""
+    """Reject a request that only the leader can serve."""
     leader = "" if state.leader is None else state.leader
-    state.effects.refusal = NotLeader("this replica does not lead the group", leader=leader)
+    state.effects.refusal = NotLeader("this replica is not the leader", leader=leader)
 
 
 def _contradiction(state: State, sender: ReplicaId, message: Message, now_ms: float) -> None:
-    """Only the leader of a term sends these messages, and this replica is the leader."""
-    raise StorageDamaged(f"replica {sender} sent a leader's message in term {state.term}, which is led here")
+    """Fail on a message that only the term's leader can send, because this replica is that leader."""
+    raise StorageDamaged(f"replica {sender} acts as the leader of term {state.term}, but this replica is the leader")
 
 
 def _on_persisted(state: State, event: Persisted, now_ms: float) -> None:
@@ -133,7 +133,7 @@ def _on_leader_persisted(state: State, event: Persisted, now_ms: float) -> None:
 
 
 def _settle_writes(state: State, event: Persisted) -> bool:
-    """Mark the write with this number, and all before it, as durable. False when no such write is in flight (trap 6)."""
+    """Mark the given write and all earlier ones as durable. Returns False if no such write is in flight (trap 6)."""
     writes = state.writes
     place = event.sequence - writes[0][0] if writes else -1
     if not 0 <= place < len(writes) or writes[place][1] != event.term:
@@ -247,19 +247,20 @@ MESSAGES: Mapping[Role, Mapping[type[Message], _MessageHandler]] = {
 
 
 class Raft:
-    """One replica.
+    """One replica of a Raft group, as a deterministic state machine without I/O.
 
-    replica: its id. It may be missing in `configuration`; then it follows and answers, but campaigns only if no other replica
-        can win.
-    configuration: the members at the log's snapshot, or the first members. A newer configuration in the log replaces it.
-    hard_state, log: what is on disk. All of it must be durable already.
-    liveness: what heartbeats between nodes have shown. random, config: shared by all groups of a node.
-    applied: the last entry that the owner's state machine has applied. shard: the group's number; it spreads leaders over
-        nodes.
-    now_ms: the monotonic clock of all steps. entered: the replica starts at least in this term, whatever is on disk.
+    replica: its ID. A replica that is not in `configuration` follows and responds, but campaigns only if no other can win.
+    configuration: the members at the log's snapshot, or the initial members. A later configuration in the log supersedes it.
+    hard_state, log: the stored state, all of which must already be durable.
+    liveness: the results of node-level heartbeats.
+    random, config: shared by all groups on a node.
+    applied: the index of the last entry that the owner's state machine has applied.
+    shard: the group's number, which is used to spread leaders across nodes.
+    now_ms: the current time on the monotonic clock that all steps use.
+    entered: the minimum term in which the replica starts, regardless of the stored term.
 
-    Raises LogLost when the log ends before what was applied, StorageDamaged when it has entries after the durable term. An
-    operator must repair both (traps 4, 14).
+    Raises LogLost if the log ends before `applied`, and StorageDamaged if it has entries from a term after the durable term.
+    Both require repair by an operator (traps 4, 14).
     """
 
     __slots__ = ("_state",)
@@ -292,15 +293,15 @@ class Raft:
             entered=entered,
         )
         if config.lease_reads:
-            # A leader may hold a promise that this replica gave before its restart and does not know any more.
+            # A leader may still rely on a promise that this replica made before it restarted and no longer remembers.
             self._state.promised_until_ms = now_ms + config.election_timeout_ms_min
         roles.arm_election(self._state, now_ms)
 
     def step(self, event: Event, now_ms: float) -> Effects:
-        """Handle one event. `now_ms` never decreases.
+        """Handle one event. `now_ms` must never decrease.
 
-        Raises InvalidRequest for a malformed message or compaction; then nothing has changed. Raises StorageDamaged when the
-        durable state here or at a peer contradicts Raft's guarantees; then the owner must stop the replica.
+        Raises InvalidRequest, without changing any state, for a malformed message or an invalid compaction. Raises
+        StorageDamaged if durable state here or on a peer contradicts Raft's guarantees; the owner must then stop the replica.
         """
         state = self._state
         effects = state.effects = Effects()
@@ -335,8 +336,7 @@ class Raft:
         return effects
 
     def applied_to(self, index: LogIndex) -> None:
-        """The owner has applied all entries up to `index`. Their memory may be freed, and the log may be compacted up to
-        there."""
+        """Record that the owner has applied all entries up to `index`, so they can be evicted from memory and compacted."""
         state = self._state
         assert state.last_applied <= index <= state.commit_index, "entries are applied in order and only when committed"
         state.last_applied = index
@@ -344,36 +344,41 @@ class Raft:
         state.log.trim(index, state.config.tail_bytes_max)
 
     def apply_stalled(self) -> None:
-        """The owner cannot apply the next entry yet, so another replica should lead if one can."""
+        """Record that the owner cannot apply the next entry yet, so another replica should lead if possible."""
         self._state.stalled = True
 
     def trim(self, bytes_max: int) -> None:
-        """Keep at most `bytes_max` of the entries in memory that can be read from disk again."""
+        """Evict entries that can be reread from disk until the cache holds at most `bytes_max`."""
         self._state.log.trim(self._state.last_applied, bytes_max)
 
     def term_of(self, index: LogIndex) -> Term:
-        """Term of a retained entry or of the snapshot index. Raises KeyError outside."""
+        """Return the term of a retained entry or of the snapshot index. Raises KeyError for any other index."""
         return self._state.log.term_of(index)
 
     def entries(self, first: LogIndex, last: LogIndex, bytes_max: int) -> list[Run]:
-        """The entries to apply from `first` on: at least one, and as many up to `last` as fit in `bytes_max`. The result may be
-        shorter; the caller goes on after its last entry. Raises KeyError when `first` is not in the log.
+        """Return entries to apply, from `first` up to `last`: at least one, and otherwise at most `bytes_max`.
 
-        An empty payload is a leader's no-op or a configuration, with nothing to apply."""
+        The result may stop early, so the caller continues after its last entry. An empty payload is a leader's no-op or a
+        configuration, and has nothing to apply. Raises KeyError if `first` is not in the log.
+        """
         runs = self._state.log.slice(first, last, bytes_max)[0]
         if self._state.configured >= first:
             return [without_configurations(run) for run in runs]
         return runs
 
     def needs_snapshot(self, meta: SnapshotMeta) -> bool:
-        """Whether to install this snapshot. The owner asks in the same turn in which it installs it and steps
-        SnapshotInstalled. If the answer is no, it ends the transfer as failed. Installing it could drop entries that this
-        replica has acknowledged (trap 48)."""
+        """Whether the owner should install this snapshot.
+
+        The owner must call this in the same turn in which it installs the snapshot and steps SnapshotInstalled. If the result
+        is False, it fails the transfer, because installing could drop entries that this replica has acknowledged (trap 48).
+        """
         return follower.needs_snapshot(self._state, meta)
 
     def may_wait(self, sender: ReplicaId, message: Message) -> bool:
-        """Whether a message can be handled with the next event: it says only that one more follower has what is committed, and
-        commit indexes leave soon in any case. So the last replies to each entry cost the leader nothing.
+        """Whether handling a message can be deferred until the next event.
+
+        This applies to a response that only shows that one more follower has the committed entries, while a commit notice is
+        already scheduled. Deferring it spares the leader extra work for the last responses to each entry.
         """
         state = self._state
         if state.notice_ms == math.inf or type(message) is not AppendEntriesReply:
@@ -390,8 +395,11 @@ class Raft:
         )
 
     def lease_holds(self, now_ms: float) -> bool:
-        """Whether no other replica can have led before `now_ms`. The owner reads the clock after it has computed the answers to
-        `reads_leased`; if the lease holds then, they were computed from the newest state (thesis 6.4.1)."""
+        """Whether the lease rules out a newer leader up to `now_ms`.
+
+        The owner reads the clock after computing the results for `reads_leased`. If the lease holds at that time, the results
+        reflect the latest state (thesis 6.4.1).
+        """
         return self._state.role is Role.LEADER and lease.holds(self._state, now_ms)
 
     @property
@@ -408,17 +416,17 @@ class Raft:
 
     @property
     def vote(self) -> ReplicaId:
-        """The candidate that got this replica's vote in `term`; 0 for none."""
+        """The candidate that this replica voted for in `term`, or 0."""
         return self._state.voted_for
 
     @property
     def leader(self) -> ReplicaId | None:
-        """The leader of `term`, if this replica knows it and believes it alive."""
+        """The leader of `term`, if this replica knows it and considers it alive."""
         return self._state.leader
 
     @property
     def loss(self) -> Loss:
-        """Why the last leader that this replica knew is not followed any more."""
+        """The reason why this replica lost its previous leader."""
         return self._state.loss
 
     @property
@@ -435,12 +443,12 @@ class Raft:
 
     @property
     def persisted_index(self) -> LogIndex:
-        """All entries up to here are durable on this node."""
+        """The index up to which the log is durable on this node."""
         return self._state.log.persisted
 
     @property
     def deadline_ms(self) -> float:
-        """When to step `Deadline`; infinity for never. Any step may change it."""
+        """The time at which to step `Deadline`, or infinity. Any step may change it."""
         state = self._state
         if state.asleep:
             return math.inf
@@ -448,36 +456,38 @@ class Raft:
 
     @property
     def asleep(self) -> bool:
-        """Whether this replica sleeps: it has no deadline, and only events wake it."""
+        """Whether this replica is quiesced: it has no deadline, and only an event can wake it."""
         return self._state.asleep
 
     @property
     def configuration(self) -> Configuration:
-        """The newest configuration in the log, committed or not."""
+        """The latest configuration in the log, committed or not."""
         return self._state.configuration
 
     @property
     def configured_index(self) -> LogIndex:
-        """The index of the entry of `configuration`, even if it was compacted; 0 for the group's first one. No two committed
-        configurations of a group have the same index."""
+        """The index of the entry that holds `configuration`, even if it was compacted; 0 for the initial configuration.
+
+        No two committed configurations of a group have the same index.
+        """
         return self._state.configured_at(self._state.log.last_index)
 
     @property
     def committed_configuration(self) -> Configuration:
-        """The newest configuration that is known to be committed."""
+        """The latest configuration that is known to be committed."""
         return self._state.configuration_at(self._state.commit_index)
 
     @property
     def committed_configured_index(self) -> LogIndex:
-        """The index of the entry of `committed_configuration`."""
+        """The index of the entry that holds `committed_configuration`."""
         return self._state.configured_at(self._state.commit_index)
 
     def configuration_at(self, index: LogIndex) -> Configuration:
-        """The configuration at an entry of the log."""
+        """Return the configuration in effect at a log index."""
         return self._state.configuration_at(index)
 
     def snapshot_at(self, index: LogIndex) -> SnapshotMeta:
-        """The description of a snapshot up to this entry of the log (trap 47)."""
+        """Return the metadata for a snapshot that ends at this log index (trap 47)."""
         return self._state.snapshot_at(index)
 
     @property
@@ -487,7 +497,10 @@ class Raft:
 
     @property
     def progress(self) -> dict[ReplicaId, LogIndex]:
-        """Leader: up to which index each replica, itself included, has the log durably. Empty on other replicas."""
+        """The match index of each replica, including the leader's own durable index.
+
+        Empty unless this replica is the leader.
+        """
         state = self._state
         if state.role is not Role.LEADER:
             return {}
@@ -495,26 +508,26 @@ class Raft:
 
     @property
     def behind(self) -> dict[ReplicaId, LogIndex]:
-        """Leader: the other members that lack entries, with the newest entry that each is known to have."""
+        """The match index of each member that is missing entries. Empty unless this replica is the leader."""
         return replication.behind(self._state) if self._state.role is Role.LEADER else {}
 
     def only_snapshot_helps(self, peer: ReplicaId) -> bool:
-        """Leader: whether a replica is known to need entries that were compacted here."""
+        """Whether the leader knows that `peer` needs entries that have been compacted."""
         return replication.only_snapshot_helps(self._state, peer)
 
     @property
     def transferring_to(self) -> ReplicaId | None:
-        """Leader: the replica that leadership is being transferred to, or None."""
+        """The target of the leadership transfer in progress, or None."""
         return self._state.transfer_to
 
     @property
     def uncommitted_bytes(self) -> int:
-        """Leader: the bytes of its own proposals that are not committed yet."""
+        """The size of the leader's own uncommitted proposals."""
         return self._state.uncommitted_bytes
 
     @property
     def inflight_bytes(self) -> int:
-        """Leader: the bytes of entries in flight to all followers."""
+        """The total size of the entries that the leader has in flight to followers."""
         return replication.inflight_bytes(self._state)
 
     @property
@@ -542,12 +555,12 @@ def _receive(state: State, sender: ReplicaId, message: Message, now_ms: float) -
 
 
 def _names_future_term(message: Message) -> bool:
-    """RequestVote and the replies to pre-votes may name a term that no replica has entered. `election` compares their terms."""
+    """Whether the message may carry a term that no replica has entered yet. `election` compares the terms of such messages."""
     return isinstance(message, RequestVote) or (isinstance(message, RequestVoteReply) and message.pre)
 
 
 def _persist(state: State, now_ms: float) -> None:
-    """Put all durable changes of this step into one numbered write."""
+    """Collect all durable changes of this step into one numbered write."""
     if not (state.unsaved_runs or state.unsaved_hard_state or state.unsaved_snapshot or state.unsaved_truncate):
         return
     state.sequence += 1

@@ -1,8 +1,8 @@
-"""The output of a step: what the owner must write, send and answer.
+"""The output of a step: the writes, messages and results that the owner must handle.
 
-There are two lists of messages, so that no message can leave too early by mistake. Those in `send_now` may leave at once. Those
-in `send_after_persist` wait until all writes of this replica so far are durable, the one of this step included. The owner
-reports durable writes in their order, with the event `Persisted`.
+Messages are split into two lists so that none is sent too early by mistake. `send_now` may be sent immediately.
+`send_after_persist` must wait until all of the replica's writes, including this step's, are durable. The owner reports durable
+writes in order with the `Persisted` event.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from cluster.raft.messages import Configuration, HardState, Message, Run, Snapsh
 
 
 class Role(enum.Enum):
+    """The role of a replica in its Raft group."""
+
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre_candidate"
     CANDIDATE = "candidate"
@@ -24,27 +26,27 @@ class Role(enum.Enum):
 
 
 class Loss(enum.Enum):
-    """Why a replica gave up the leader that it knew. Nothing depends on it; it is for the log."""
+    """The reason why a replica lost its previous leader. It is used only for logging."""
 
-    NONE = "the first one that this node knows"
-    SILENT = "the one before was not heard any more"
-    HANDED_OVER = "the one before handed over"
-    LATER_TERM = "others began a later term"
-    NO_MAJORITY = "the one before reached no majority"
-    DISK_HANGS = "the disk of the one before hangs"
-    NO_VOTE = "the one before has no vote any more"
+    NONE = "this node knew no previous leader"
+    SILENT = "the previous leader became unreachable"
+    HANDED_OVER = "the previous leader transferred leadership"
+    LATER_TERM = "another replica started a higher term"
+    NO_MAJORITY = "the previous leader lost its quorum"
+    DISK_HANGS = "the previous leader's disk stalled"
+    NO_VOTE = "the previous leader is no longer a voter"
 
 
 LEADER = Role.LEADER
-"""The same as `Role.LEADER`. It is needed at every step, and an attribute of an enum takes ten times as long to look up."""
+"""An alias of `Role.LEADER` for the hot path, where an enum attribute lookup is ten times slower."""
 
 
 class Persist(Struct):
-    """One atomic write of one group, in this order: truncate, append runs, set the hard state.
+    """One atomic write for one group, which truncates the log, appends runs and sets the hard state, in that order.
 
-    term, sequence: the number of the write, for `Persisted`. The sequence rises by one with each write.
-    truncate_from: delete all entries from this index on, before `runs` are appended.
-    snapshot: the log starts after this now; entries up to it may be deleted.
+    term, sequence: the write's ID, to be reported in `Persisted`. The sequence increases by one with each write.
+    truncate_from: the first index to delete before `runs` are appended.
+    snapshot: the new start of the log. Entries up to its index may be deleted.
     """
 
     term: Term
@@ -56,7 +58,9 @@ class Persist(Struct):
 
 
 class Ticket(Struct, frozen=True):
-    """The entries of accepted proposals: first..last of `term`. Another leader may still replace them."""
+    """The term and index range that the leader assigned to an accepted proposal. A later leader may still overwrite the
+    entries.
+    """
 
     term: Term
     first: LogIndex
@@ -64,20 +68,19 @@ class Ticket(Struct, frozen=True):
 
 
 class Effects(Struct):
-    """Everything that the owner must do after one step. Empty lists and None mean nothing.
+    """The actions that the owner must take after one Raft step. An empty list or None requires no action.
 
-    committed: the new commit index, if it rose.
-    ticket, refusal: the answer to Propose and ChangeConfiguration: exactly one is set. Transfer sets `refusal` or nothing.
-    configuration: the new configuration, if it changed. The owner finds the nodes of replicas in it.
-    reads_ready: (context, index) pairs: answer these reads once entry `index` is applied.
-    reads_leased: the same, but confirmed by a lease instead of a quorum. Compute the answers once entry `index` is applied,
-        then read the clock, and send them only if `Raft.lease_holds` at that time. Else step the read again.
-    reads_refused: contexts that this replica cannot answer.
-    round_needed: a read waits for a liveness round that begins after it; start one at once.
-    snapshot_to: followers that need a snapshot. They get no entries until they acknowledge the snapshot or SnapshotFailed
-        comes. Until then they are named again about every election timeout; the owner ignores this while a transfer is in
-        progress.
-    role_changed: the role, the term or the known leader has changed.
+    committed: the new commit index, if it advanced.
+    ticket, refusal: the result of Propose or ChangeConfiguration, which set exactly one. Transfer sets `refusal` or neither.
+    configuration: the new configuration, if it changed. The owner uses it to map replicas to nodes.
+    reads_ready: (context, index) pairs of reads to serve once entry `index` is applied.
+    reads_leased: like `reads_ready`, but confirmed by a lease instead of a quorum. Compute the results once entry `index` is
+        applied, then read the clock, and respond only if `Raft.lease_holds` at that time. Otherwise step the read again.
+    reads_refused: the contexts of reads that this replica cannot serve.
+    round_needed: whether to start a heartbeat round immediately, because a read is waiting for one.
+    snapshot_to: followers that need a snapshot. They receive no entries until they acknowledge it or SnapshotFailed is stepped.
+        Until then they are listed again about once per election timeout, which the owner ignores during a transfer.
+    role_changed: whether the role, the term or the known leader changed.
     """
 
     persist: Persist | None = None

@@ -1,10 +1,11 @@
-"""Elections: campaigns, votes, and the fast replacement of a lost leader (paper 5.2, 5.4.1; thesis 9.6, 6.4.1).
+"""Leader election: campaigns, votes and fast failover (paper 5.2, 5.4.1; thesis 9.6, 6.4.1).
 
-A campaign has two rounds. The pre-vote asks whether the vote could be won, and changes no state at any replica. So a replica
-that was cut off does not come back with a higher term and depose a healthy leader. The vote itself enters the next term.
+A campaign has two rounds. The pre-vote checks whether the election could be won, without changing any replica's state, so a
+partitioned replica cannot rejoin with a higher term and depose a healthy leader. Only the real vote increments the term.
 
-Invariants: a replica votes at most once in a term, and only for a log at least as up to date as its own. The vote is durable
-before the reply leaves. Term and log alone decide; a replica also answers if it is no voter in its own configuration (trap 16).
+Invariants: a replica votes at most once per term, and only for a log that is at least as up to date as its own. The vote is
+durable before the response is sent. The configuration plays no part: a replica responds even if its own configuration does not
+list it as a voter (trap 16).
 """
 
 from __future__ import annotations
@@ -18,24 +19,27 @@ from cluster.raft.quorum import VoteResult, vote_result
 from cluster.raft.state import NOBODY, State
 
 LOST_RETRIES_MAX = 3
-"""How many campaigns after one LeaderLost are repeated quickly. The first may be refused, because voters notice the loss at
-different times. More are useless: then a majority is gone."""
+"""The maximum number of fast campaign retries after one LeaderLost. The first campaign may be rejected because voters detect
+the failure at different times. If the retries fail too, a majority is probably down and more would not help.
+"""
 
 BEHIND_ENTRIES = 64
-"""A replica that must apply more than this before it can serve lets others lead first. After a restart that is usual."""
+"""The apply backlog above which a replica defers to other candidates. Such a backlog is common after a restart."""
 
-_RANK_MULTIPLIER = 2_654_435_761  # Knuth's multiplicative hash: neighbouring shards and terms get different first candidates
+_RANK_MULTIPLIER = 2_654_435_761  # Knuth's multiplicative hash: adjacent shards and terms get different first candidates
 
 
 def rank_of(replica: ReplicaId, candidates: list[ReplicaId], shard: int, term: Term) -> int:
-    """When it is this replica's turn to campaign after a loss, 0 for the first. All replicas compute the same order, and it
-    differs between shards, so that the shards of a dead node get different leaders."""
+    """Return this replica's position in the campaign order after a leader failure, starting at 0.
+
+    All replicas compute the same order. It varies by shard so that the shards of a failed node get different leaders.
+    """
     offset = ((shard * _RANK_MULTIPLIER + term * 40_503) & 0xFFFF_FFFF) >> 16
     return (candidates.index(replica) - offset) % len(candidates)
 
 
 def hears_leader(state: State, now_ms: float) -> bool:
-    """Whether the leader is known and was heard within the minimum election timeout (thesis 4.2.3)."""
+    """Whether the leader is known and has been in contact within the minimum election timeout (thesis 4.2.3)."""
     if state.leader is None:
         return False
     if state.role is Role.LEADER:
@@ -48,8 +52,11 @@ def _sticks_to_leader(state: State, now_ms: float) -> bool:
 
 
 def _refuses_to_elect(state: State, request: RequestVote, now_ms: float) -> bool:
-    """Whether to refuse a vote because of the present leader. In the candidate's own term, too: this replica may have learned
-    that term from another message, while its promise to the leader of an earlier term still holds."""
+    """Whether leader stickiness or a lease promise forbids this vote.
+
+    A promise also applies in the candidate's own term: this replica may have learned that term from another message while its
+    promise to an earlier leader is still in effect.
+    """
     if request.term > state.term:
         return _sticks_to_leader(state, now_ms)
     return request.term == state.term and now_ms < lease.promised_until_ms(state)
@@ -63,7 +70,7 @@ def _heard_ms(state: State, leader: ReplicaId) -> float:
 
 
 def on_follower_deadline(state: State, _: Deadline, now_ms: float) -> None:
-    """Wait on if the leader was heard; else campaign."""
+    """Restart the election timer if the leader has been in contact, and campaign otherwise."""
     if state.leader is not None:
         heard_ms = _heard_ms(state, state.leader)
         if now_ms - heard_ms < state.config.election_timeout_ms_min:
@@ -79,9 +86,9 @@ def on_follower_deadline(state: State, _: Deadline, now_ms: float) -> None:
 
 
 def on_liveness_changed(state: State, _: LivenessChanged, now_ms: float) -> None:
-    """Follower: check the leader as at a deadline. All followers do so at the same time, so each campaigns in its turn.
+    """Recheck the leader, as a follower does at its deadline. All followers do this together, so they campaign in rank order.
 
-    An AppendEntries may have come after the last heartbeat. Then the turn begins when that is an election timeout ago, too.
+    If an AppendEntries arrived after the last heartbeat, the staggered delay starts one election timeout after that message.
     """
     if state.leader is not None:
         if not hears_leader(state, now_ms):
@@ -93,11 +100,11 @@ def on_liveness_changed(state: State, _: LivenessChanged, now_ms: float) -> None
     elif state.lost_leader is not None and _heard_since_lost(state, state.lost_leader):
         _follow_listed(state, state.lost_leader, now_ms)
     elif state.may_campaign and (leader := _listed_leader(state, now_ms)) is not None:
-        _follow_listed(state, leader, now_ms)  # with too few voters for an election it would fall asleep before its deadline
+        _follow_listed(state, leader, now_ms)  # with too few voters for an election, it would quiesce before its deadline
 
 
 def could_win(state: State, now_ms: float) -> bool:
-    """Whether the nodes of enough voters are alive. Otherwise a campaign would only send useless messages."""
+    """Whether the nodes of a quorum of voters are alive. If not, a campaign would only waste messages."""
     liveness = state.liveness
 
     def heard_ms(voter: ReplicaId) -> float:
@@ -107,12 +114,12 @@ def could_win(state: State, now_ms: float) -> bool:
 
 
 def _heard_since_lost(state: State, leader: ReplicaId) -> bool:
-    """Whether the lost leader was heard again: its node has listed this group since."""
+    """Whether the lost leader's node has listed this group in a heartbeat since the loss."""
     return state.liveness.leader_heard_ms(leader, state.term) > state.lost_ms
 
 
 def on_candidate_deadline(state: State, _: Deadline, now_ms: float) -> None:
-    """No majority in time: campaign again."""
+    """Campaign again after the election timed out."""
     _stand(state, now_ms)
 
 
@@ -122,9 +129,9 @@ def on_campaign(state: State, _: Campaign, now_ms: float) -> None:
 
 
 def on_leader_lost(state: State, _: LeaderLost, now_ms: float) -> None:
-    """Give up the leader, and campaign when it is this replica's turn."""
+    """Forget the leader, and schedule a campaign according to this replica's rank."""
     if state.leader is None and state.lost_leader is not None:
-        return  # the same loss, reported again
+        return  # a duplicate report
     if state.config.lease_reads:
         _hasten_election(state, now_ms)
         return
@@ -148,16 +155,19 @@ def _lose_leader(state: State, now_ms: float) -> None:
 
 
 def _hasten_election(state: State, now_ms: float) -> None:
-    """LeaderLost with leases on: campaign once the promise has ended, in this replica's turn instead of after a random timeout.
-    The leader may be alive behind a broken connection and answer reads, so the promise still holds (trap 39)."""
+    """Handle LeaderLost with leases enabled: campaign in rank order once the promise expires, without a random timeout.
+
+    The promise must still be honored, because the leader may be alive behind a broken connection and serving reads (trap 39).
+    """
     if state.may_campaign:
         turn_ms = _rank_without(state, state.leader) * state.config.stagger_ms
         state.deadline_ms = min(state.deadline_ms, max(now_ms, lease.promised_until_ms(state)) + turn_ms)
 
 
 def _rank_without(state: State, lost: ReplicaId | None) -> int:
-    """This replica's turn to campaign. The lost leader gets none, and a replica without a vote comes last. One that is behind
-    also waits until the others have repeated a refused campaign.
+    """Return this replica's campaign rank, excluding the lost leader.
+
+    A non-voter comes last. A replica that is behind also waits until the others have retried a rejected campaign.
     """
     candidates = [voter for voter in state.voters if voter != lost]
     if state.replica not in candidates:
@@ -167,12 +177,12 @@ def _rank_without(state: State, lost: ReplicaId | None) -> int:
 
 
 def is_behind(state: State) -> bool:
-    """Whether documents would stand still if this replica led now, until it has applied its log or got the code for it."""
+    """Whether this replica could not serve documents as leader yet, because of an apply backlog or missing code."""
     return state.stalled or state.commit_index - state.last_applied > BEHIND_ENTRIES
 
 
 def _waits_for_promise(state: State, now_ms: float) -> bool:
-    """Whether a leader may still rely on this voter's promise. Then the next deadline is after its end."""
+    """Whether a leader may still rely on this voter's promise. If so, move the deadline past the promise's expiry."""
     until_ms = lease.promised_until_ms(state)
     if now_ms >= until_ms:
         return False
@@ -181,10 +191,10 @@ def _waits_for_promise(state: State, now_ms: float) -> bool:
 
 
 def _stand(state: State, now_ms: float) -> None:
-    """Campaign if it can be won, else wait. If this term has a leader, follow it instead.
+    """Follow this term's leader if there is one. Otherwise campaign if the election can be won, or keep waiting.
 
-    A sleeping leader sends no message to this group. With leases on, this node would also renew its promise to that leader with
-    every heartbeat, and no campaign could ever begin.
+    The leader must be looked up in heartbeats, because a quiesced leader sends no Raft messages. With leases enabled, this node
+    would also renew its promise to that leader with every heartbeat, so no campaign could ever start.
     """
     leader = _listed_leader(state, now_ms)
     if leader is not None:
@@ -193,14 +203,14 @@ def _stand(state: State, now_ms: float) -> None:
         _pre_campaign(state, now_ms)
     elif state.role is Role.FOLLOWER:
         if state.leader is not None:
-            _lose_leader(state, now_ms)  # it is silent, and only a follower without a leader can sleep until that changes
+            _lose_leader(state, now_ms)  # the leader is silent, and only a leaderless follower can quiesce until that changes
         roles.arm_election(state, now_ms)
     else:
         roles.become_follower(state, state.term, None, now_ms)
 
 
 def _listed_leader(state: State, now_ms: float) -> ReplicaId | None:
-    """The peer whose node says that it leads this group in this term, unless it was lost since."""
+    """Return the peer whose heartbeats list it as this term's leader, unless it has been reported lost since."""
     for peer in state.peers:
         heard_ms = state.liveness.leader_heard_ms(peer, state.term)
         if now_ms - heard_ms < state.config.election_timeout_ms_min and (peer != state.lost_leader or heard_ms > state.lost_ms):
@@ -209,7 +219,7 @@ def _listed_leader(state: State, now_ms: float) -> ReplicaId | None:
 
 
 def _follow_listed(state: State, leader: ReplicaId, now_ms: float) -> None:
-    """Follow a leader that has sent no message in this term, because its node lists the group."""
+    """Follow a leader that is known only from its node's heartbeats, not from a Raft message in this term."""
     roles.become_follower(state, state.term, leader, now_ms)
     state.leader_listed = True
 
@@ -218,7 +228,7 @@ def _pre_campaign(state: State, now_ms: float) -> None:
     if _waits_for_promise(state, now_ms):
         return
     if state.disk_hangs(now_ms):
-        # Its own vote could not become durable, and a higher term would only disturb the replicas that can lead (trap 21).
+        # The replica could not persist its own vote, and a higher term would only disrupt other candidates (trap 21).
         if state.role is not Role.FOLLOWER:
             roles.become_follower(state, state.term, None, now_ms)
         roles.arm_election(state, now_ms)
@@ -236,15 +246,14 @@ def _pre_campaign(state: State, now_ms: float) -> None:
 
 
 def campaign_for_transfer(state: State, now_ms: float) -> None:
-    """The leader has asked for this campaign. It needs no pre-vote, and voters grant it although they hear the leader (thesis
-    4.2.3)."""
+    """Campaign at the leader's request. There is no pre-vote, and voters ignore leader stickiness (thesis 4.2.3)."""
     state.lost_leader = None
     _campaign(state, now_ms, transfer=True)
 
 
 def _campaign(state: State, now_ms: float, *, transfer: bool = False) -> None:
     if not transfer and now_ms < lease.promised_until_ms(state):
-        _give_up(state, now_ms)  # the leader was heard during the pre-vote
+        _give_up(state, now_ms)  # the leader returned during the pre-vote
         return
     roles.become_candidate(state, now_ms, transfer=transfer)
     request = RequestVote(state.term, state.log.last_index, state.log.last_term, pre=False, transfer=transfer)
@@ -257,8 +266,10 @@ def _campaign(state: State, now_ms: float, *, transfer: bool = False) -> None:
 
 
 def on_vote_request(state: State, sender: ReplicaId, request: RequestVote, now_ms: float) -> None:
-    """Any role. Grant one vote in a term, to a log at least as up to date. Refuse while the leader is heard, unless the leader
-    itself has asked for the election."""
+    """Handle a vote request in any role, granting at most one vote per term to a log that is at least as up to date.
+
+    While the leader is in contact, reject the request unless it belongs to a leadership transfer.
+    """
     if request.pre:
         _answer_pre_vote(state, sender, request, now_ms)
         return
@@ -274,24 +285,24 @@ def on_vote_request(state: State, sender: ReplicaId, request: RequestVote, now_m
         if state.voted_for != sender:
             state.save_vote(state.term, sender)
         roles.arm_election(state, now_ms)
-    # A refusal waits for the write too: it names a term that this replica must not forget.
+    # A rejection also waits for the write, because it carries a term that this replica must not forget.
     state.send_after_persist(sender, RequestVoteReply(state.term, granted, pre=False))
 
 
 def _answer_pre_vote(state: State, sender: ReplicaId, request: RequestVote, now_ms: float) -> None:
     sticks, complete = _sticks_to_leader(state, now_ms), _complete(state, request)
     granted = request.term > state.term and not sticks and complete
-    # A grant repeats the candidate's term. A refusal names the voter's own term, which the candidate adopts (traps 17, 18).
+    # A grant echoes the candidate's term. A rejection carries the voter's term, which the candidate adopts (traps 17, 18).
     state.send_now(sender, RequestVoteReply(request.term if granted else state.term, granted, pre=True))
     if not complete and not sticks and state.role is Role.FOLLOWER and not state.may_campaign:
-        # The candidate asks because its log says that this replica is a voter. This log is longer, so the candidate never gets
-        # the vote, and may never win without it. Only the replica with the longest log can win. It may not know that it has a
-        # vote, so it must campaign all the same, or the group would have no leader for ever (thesis 4.2.2).
+        # The candidate's configuration lists this replica as a voter. This log is more up to date, so the candidate can never
+        # get this vote, and may be unable to win without it. This replica must therefore campaign even though it does not
+        # consider itself a voter, or the group could stay leaderless indefinitely (thesis 4.2.2).
         _stand(state, now_ms)
 
 
 def _complete(state: State, request: RequestVote) -> bool:
-    """Paper 5.4.1: the candidate's log is at least as up to date as this one."""
+    """Whether the candidate's log is at least as up to date as this one (paper 5.4.1)."""
     return (request.last_term, request.last_index) >= (state.log.last_term, state.log.last_index)
 
 
@@ -303,7 +314,7 @@ def on_pre_candidate_vote(state: State, sender: ReplicaId, reply: RequestVoteRep
         return
     if reply.granted:
         if reply.term != state.term + 1:
-            return  # for an earlier campaign
+            return  # a response to an earlier campaign
     elif reply.term > state.term:
         roles.become_follower(state, reply.term, None, now_ms)
         return
@@ -325,13 +336,13 @@ def on_candidate_vote(state: State, sender: ReplicaId, reply: RequestVoteReply, 
 
 
 def on_late_vote(state: State, _: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
-    """Follower or leader: the campaign is over. A refusal still matters if it names a higher term."""
+    """Handle a vote response after the campaign has ended. A rejection still matters if it carries a higher term."""
     if not reply.granted and reply.term > state.term:
         roles.become_follower(state, reply.term, None, now_ms)
 
 
 def count_votes(state: State, now_ms: float) -> None:
-    """Become leader with a majority of votes; become follower when a majority is impossible."""
+    """Become leader if a majority granted the vote, or follower if a majority is no longer possible."""
     verdict = _verdict(state, now_ms)
     if verdict is VoteResult.WON:
         roles.become_leader(state, now_ms)
@@ -340,8 +351,10 @@ def count_votes(state: State, now_ms: float) -> None:
 
 
 def _verdict(state: State, now_ms: float) -> VoteResult:
-    """Count the votes. After a loss, nothing is expected of voters whose nodes are not heard. Otherwise a refused candidate
-    would wait for the lost leader's own vote until its time is up: with three voters, one refusal is no majority.
+    """Tally the votes. After a leader failure and a rejection, count voters on silent nodes as rejections too.
+
+    Otherwise the candidate would wait for the failed leader's vote until the election timed out, because one rejection out of
+    three voters does not decide the election.
     """
     verdict = vote_result(state.configuration, state.votes)
     if verdict is not VoteResult.PENDING or state.lost_leader is None or all(state.votes.values()):

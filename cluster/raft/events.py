@@ -1,6 +1,6 @@
-"""The events that `Raft.step` takes, and the interfaces through which Raft reads liveness and the stored log.
+"""The events that `Raft.step` accepts, and the interfaces through which Raft reads node liveness and the stored log.
 
-All times are milliseconds of one monotonic clock. Raft never reads a clock itself.
+All times are in milliseconds on one monotonic clock. Raft never reads the clock itself.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.messages import Message, Places, Run, SnapshotMeta
 
 NEVER: Final = -math.inf
-"""Earlier than any time. One shared object: `-math.inf` would make a new one for each of thousands of groups."""
+"""A time before all others. It is shared because `-math.inf` would allocate a float for each of thousands of groups."""
 
 
 class Deadline(Struct, frozen=True):
-    """`Raft.deadline_ms` has been reached."""
+    """The timer event, which the owner steps when `Raft.deadline_ms` is reached."""
 
 
 class Receive(Struct, frozen=True):
@@ -29,16 +29,20 @@ class Receive(Struct, frozen=True):
 
 
 class Propose(Struct, frozen=True):
-    """Append one entry for each payload, in order. No payload is empty. The answer is a ticket or a refusal."""
+    """A request to append one log entry per payload, in order.
+
+    Payloads must not be empty. The result is a ticket or an error.
+    """
 
     payloads: list[bytes]
 
 
 class Read(Struct, frozen=True):
-    """A linearizable read, or a batch of them.
+    """A request for a linearizable read, or for a batch of them.
 
-    context: the owner's number for the read, returned in the effects. by_lease: a lease may confirm it instead of a quorum; the
-    owner then checks `Raft.lease_holds` before it sends the answer.
+    context: the owner's ID for the read, which is returned in the effects.
+    by_lease: whether a lease may confirm the read instead of a quorum. If it does, the owner must check `Raft.lease_holds`
+        before responding.
     """
 
     context: int
@@ -46,8 +50,11 @@ class Read(Struct, frozen=True):
 
 
 class PeerAcked(Struct, frozen=True):
-    """The node of `peer` has acknowledged a heartbeat round that was sent at `sent_at_ms` and listed this replica as the leader
-    in `term`, without an exception for this group. Only groups with waiting reads get this event."""
+    """A peer's acknowledgement of a heartbeat round, which confirms leadership for pending reads.
+
+    The round was sent at `sent_at_ms` and listed this replica as the leader of `term`, and the peer's node did not exclude this
+    group from its acknowledgement. Only groups with pending reads receive this event.
+    """
 
     peer: ReplicaId
     term: Term
@@ -55,74 +62,86 @@ class PeerAcked(Struct, frozen=True):
 
 
 class LeaderLost(Struct, frozen=True):
-    """The process of the leader is gone: its node refuses connections, or has a newer boot generation. Each follower campaigns
-    after a short time according to its rank, instead of a whole election timeout. Ignored by leaders."""
+    """Evidence that the leader's process has died: its node refuses connections or has a newer boot generation.
+
+    Each follower campaigns after a short delay that depends on its rank, instead of a full election timeout. Leaders ignore
+    this event.
+    """
 
 
 class LivenessChanged(Struct, frozen=True):
-    """Liveness has changed in a way that matters to this group: check it as at a deadline. A sleeping replica has no deadline
-    and relies on this event. The owner steps it when
+    """A notification that node liveness has changed in a way that affects this group.
 
-    - the leader's node was not heard for an election timeout, or a follower's node has not acknowledged for as long,
-    - the leader's node no longer lists the group, or a follower's node makes an exception for it,
-    - the node of a member has restarted, or is heard again.
+    The replica rechecks liveness as it would at a deadline. Quiesced replicas have no deadline and rely on this event. The
+    owner steps it when:
 
-    When a leader's node is silent, followers that are awake get it too; else each would notice only after a random time.
+    - the leader's node has been silent for an election timeout, or a follower's node has not acknowledged for that long;
+    - the leader's node stops listing the group, or a follower's node excludes the group from its acknowledgements;
+    - a member's node restarts or becomes reachable again.
+
+    Active followers also receive it when the leader's node goes silent, so that they need not wait for a random timeout.
     """
 
 
 class PeerUnreachable(Struct, frozen=True):
-    """Messages to `peer` may have been lost, or its node has restarted: probe its log again."""
+    """A report that messages to `peer` may have been lost or that its node restarted. The leader probes its log again."""
 
     peer: ReplicaId
 
 
 class Persisted(Struct, frozen=True):
-    """The write with the number (term, sequence) is durable, and all writes before it. An outdated number is ignored (trap
-    6)."""
+    """A report that the write (term, sequence) and all earlier writes are durable. Stale reports are ignored (trap 6)."""
 
     term: Term
     sequence: int
 
 
 class Compact(Struct, frozen=True):
-    """The owner does not need the entries up to `index` any more. They must be applied."""
+    """A request to compact the log up to `index`, which must already be applied."""
 
     index: LogIndex
 
 
 class SnapshotInstalled(Struct, frozen=True):
-    """The owner has installed this snapshot, with one atomic durable write that also reset the stored log.
+    """A report that the owner has installed a snapshot, in one atomic, durable write that also reset the stored log.
 
-    It must ask `Raft.needs_snapshot` first, in the same turn. If the answer is no, the transfer ends with SnapshotFailed."""
+    The owner must first call `Raft.needs_snapshot` in the same turn. If that returns False, the transfer ends with
+    SnapshotFailed.
+    """
 
     leader: ReplicaId
     meta: SnapshotMeta
 
 
 class SnapshotFailed(Struct, frozen=True):
-    """The snapshot transfer to `peer` has failed. Probe its log again after a pause."""
+    """A report that the snapshot transfer to `peer` failed. The leader probes its log again after a delay."""
 
     peer: ReplicaId
 
 
 class Campaign(Struct, frozen=True):
-    """Start an election now. For new groups, tests and operators."""
+    """A request to start an election immediately, used for new groups, in tests and by operators."""
 
 
 class Transfer(Struct, frozen=True):
-    """Transfer leadership to the voter `to` (thesis 3.10). The answer is a refusal or nothing. During the transfer proposals
-    are refused as Transferring. It is aborted after a minimum election timeout."""
+    """A request to transfer leadership to the voter `to` (thesis 3.10).
+
+    The step returns an error if the request is rejected, and no result otherwise. During the transfer, proposals fail with
+    Transferring. The transfer is aborted after a minimum election timeout.
+    """
 
     to: ReplicaId
 
 
 class ChangeConfiguration(Struct, frozen=True):
-    """Change the voters and learners, both sorted (paper section 6). The answer is a refusal, or the ticket of the first entry.
-    The change is complete when the goal, without outgoing voters, is committed.
+    """A request to change the group's voters and learners (paper section 6).
 
-    A new replica starts as a learner. A learner becomes a voter when it lacks little. A voter becomes a learner before it is
-    removed. places: the nodes of new replicas.
+    The result is an error or the ticket of the first entry. The change is complete when the target configuration, without
+    outgoing voters, is committed. A new replica starts as a learner, a learner can be promoted once it has nearly caught up,
+    and a voter must be demoted before it is removed.
+
+    voters, learners: the target, each sorted.
+    places: the nodes of new replicas.
     """
 
     voters: tuple[ReplicaId, ...]
@@ -150,42 +169,49 @@ Event = (
 
 
 class Liveness(Protocol):
-    """What the heartbeats between nodes have shown, for one group. Raft asks for it when needed, so an idle group costs
-    nothing.
+    """One Raft group's view of the node-level heartbeats. Raft queries it on demand, so an idle group costs nothing.
 
-    A heartbeat round lists the groups that its sender leads. All times are minus infinity for "never".
+    Each heartbeat round lists the groups that its sender leads. A time of minus infinity means "never".
     """
 
     def leader_heard_ms(self, leader: ReplicaId, term: Term) -> float:
-        """When the present process of the leader's node last listed this group in `term`."""
+        """Return when the current process of the leader's node last listed this group in `term`."""
         ...
 
     def acked_sent_ms(self, peer: ReplicaId, term: Term) -> float:
-        """When the newest round was sent that listed this group in `term` and that the peer's node acknowledged, without an
-        exception for this group. Later by the time in which either node has stood still since: good for judging whether a peer
-        is silent, not for confirming reads."""
+        """Return the send time of the latest round that listed this group in `term` and that the peer acknowledged for it.
+
+        The time is advanced by any later stall of either node, so it is suitable for failure detection but not for confirming
+        reads.
+        """
         ...
 
     def promised_until_ms(self, peer: ReplicaId, term: Term) -> float:
-        """Leader, for leases: until when the peer's node has promised not to vote for another leader, counted from the time at
-        which the acknowledged round was sent. A node without leases promises nothing."""
+        """Return when the peer's lease promise to this leader expires, counted from the send time of the acknowledged round.
+
+        A node with leases disabled promises nothing.
+        """
         ...
 
     def promised_at_ms(self, leader: ReplicaId, term: Term) -> float:
-        """Voter, for leases: when this node last acknowledged a round in which the present process of the leader's node listed
-        this group in `term`. A connection that was lost since does not change it."""
+        """Return when this node last made a lease promise to the leader, even if the connection has been lost since.
+
+        It makes one by acknowledging a round in which the current process of the leader's node lists this group in `term`.
+        """
         ...
 
     def heard_ms(self, peer: ReplicaId) -> float:
-        """When the peer's node was last heard, with any message. Later by the time in which this node has stood still since."""
+        """Return when any message last arrived from the peer's node, advanced by any later stall of this node."""
         ...
 
 
 class LogStorage(Protocol):
-    """The stored log. An entry can be read as soon as the owner has written it, durable or not. Raft keeps recent entries in
-    memory and reads only older ones from here.
+    """Read access to a replica's stored Raft log.
 
-    Invariant: the first entry follows the snapshot, indexes are contiguous, terms never decrease.
+    An entry is readable as soon as the owner has written it, even before it is durable. Raft caches recent entries and reads
+    only older ones through this interface.
+
+    Invariant: the first entry follows the snapshot, indexes are contiguous, and terms never decrease.
     """
 
     @property
@@ -195,9 +221,9 @@ class LogStorage(Protocol):
     def last_index(self) -> LogIndex: ...
 
     def term(self, index: LogIndex) -> Term:
-        """The term of an entry, or of the last entry of the snapshot. Raises KeyError for any other index."""
+        """Return the term of an entry or of the snapshot's last entry. Raises KeyError for any other index."""
         ...
 
     def runs(self, first: LogIndex, last: LogIndex, bytes_max: int) -> list[Run]:
-        """The entries from `first` on: at least one, and as many up to `last` as fit in `bytes_max`."""
+        """Return the entries from `first` up to `last` that fit in `bytes_max`, and at least one."""
         ...

@@ -1,16 +1,16 @@
-"""The lineage of a log: where it forked from earlier histories, and which line began at each fork.
+"""The lineage of a Raft log: the points at which it forked from earlier histories, and the branch that began at each.
 
-A recovery without a majority, or a restore, continues a log that may lack committed entries. From that index on, the *fork*,
-two histories exist. Each is a *line* with a number of its own. A log that never forked is in line 0.
+A quorum-loss recovery or a restore continues from a log that may be missing committed entries. From that index, the *fork*, two
+histories exist. Each is a numbered branch, called a *line*. A log that has never forked is in line 0.
 
     line 0            1 ─────── 24 25 ─────── 60        abandoned from 25 on
     line 1780000000                └ 25 ─── 40          abandoned too: its only replica was lost
     line 1780000900       └ 12 ──────────────── 75      recovered from an older replica
 
-A new line cannot know every earlier one, so its number comes from the clock (`next_line`). Releases up to 0.3 counted instead
-and stored no number: a fork without one begins the previous line plus one.
+A recovery cannot know every earlier line, so it takes the new number from the clock (`next_line`). Releases up to 0.3 numbered
+lines consecutively and did not store the numbers, so a fork without a number begins the previous line plus one.
 
-Invariant: forks and line numbers both rise along a lineage.
+Invariant: fork indexes and line numbers both increase along a lineage.
 """
 
 from __future__ import annotations
@@ -24,17 +24,19 @@ from cluster.errors import InvalidRequest
 from cluster.ids import LogIndex
 
 LINE_MAX: Final = 9_000_000_000
-"""Epochs are a million times the line, and must stay below 2**53. As Unix seconds this is in the year 2255."""
+"""The highest line number. Epochs are a million times the line and must stay below 2**53. As Unix seconds, this is in 2255."""
 LINES_PROTOCOL_VERSION: Final = 4
-"""Nodes that speak only older versions of the peer protocol ignore line numbers, and would compute other epochs."""
+"""The first peer protocol version with line numbers. Older nodes ignore them and would compute different epochs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """The forks of one history, oldest first.
+    """The points at which a Raft log forked from earlier histories in a recovery or restore, oldest first.
 
-    forks: the first entry of each line but line 0. lines: the numbers of those lines as they are stored, without the last ones
-    that only count on.
+    Each fork begins a numbered branch of the history, called a line.
+
+    forks: the first index of each line after line 0.
+    lines: the numbers of those lines, omitting trailing ones that are just their predecessor plus one.
     """
 
     forks: tuple[LogIndex, ...] = ()
@@ -42,12 +44,12 @@ class Lineage:
 
     @property
     def line(self) -> int:
-        """The number of the present line."""
+        """The number of the current line."""
         return (self.lines[-1] if self.lines else 0) + len(self.forks) - len(self.lines)
 
     @property
     def fork(self) -> LogIndex:
-        """The entry at which the present line began; 0 for line 0."""
+        """The index at which the current line began, or 0 for line 0."""
         return self.forks[-1] if self.forks else LogIndex(0)
 
     @property
@@ -58,57 +60,59 @@ class Lineage:
 
     @property
     def parent(self) -> Lineage:
-        """The lineage of the line from which the present one forked."""
+        """The lineage of the line from which the current one forked."""
         return _numbered(self.forks[:-1], self.numbers[:-1])
 
     def until(self, index: int) -> Lineage:
-        """The lineage as it was at an entry."""
+        """Return the lineage as of a log index."""
         count = bisect_right(self.forks, index)
         return self if count == len(self.forks) else _numbered(self.forks[:count], self.numbers[:count])
 
     def includes(self, line: int, index: int) -> bool:
-        """Whether this history went through a line, and had not left it yet at an entry."""
+        """Whether this history passes through `line` and has not yet forked from it at `index`."""
         return line in (0, *self.numbers) and self.until(index).line <= line
 
     def forked(self, index: LogIndex, line: int = 0) -> Lineage:
-        """The lineage after another fork. line: 0 for the present one plus one. Raises InvalidRequest unless it is later."""
+        """Return the lineage after another fork. A `line` of 0 means the current line plus one. Raises like `check_next`."""
         self.check_next(line)
         return _numbered((*self.forks, index), (*self.numbers, line or self.line + 1))
 
     def check_next(self, line: int) -> None:
-        """Raise InvalidRequest unless `forked` accepts this line."""
+        """Raise InvalidRequest unless the next line is above the current one and at most LINE_MAX."""
         if not self.line < (line or self.line + 1) <= LINE_MAX:
-            raise InvalidRequest(f"the log is in line {self.line}: the next is above that and at most {LINE_MAX}, not {line}")
+            raise InvalidRequest(f"the next log lineage number must be above {self.line} and at most {LINE_MAX}, not {line}")
 
     def check(self) -> None:
         """Raise InvalidRequest unless the numbers are consistent."""
         if len(self.lines) > len(self.forks) or self.line > LINE_MAX or any(a >= b for a, b in pairwise((0, *self.lines))):
-            raise InvalidRequest(f"line numbers rise, are at most {LINE_MAX}, and each belongs to a fork")
+            raise InvalidRequest(f"log lineage numbers must increase, be at most {LINE_MAX}, and each belong to a fork")
 
 
 UNFORKED: Final = Lineage()
 
 
 def next_line(known: int, wall_ms: int) -> int:
-    """The number of the line that a recovery begins. known: the highest line that it knows of. wall_ms: Unix milliseconds.
+    """Return the number of the line that a recovery begins. Raises InvalidRequest if the clock is centuries ahead.
 
-    Raises InvalidRequest if the clock is centuries ahead.
+    known: the highest line that the recovery knows of.
+    wall_ms: the time in Unix milliseconds.
     """
     line = max(known + 1, wall_ms // 1000)
     if line > LINE_MAX:
-        raise InvalidRequest(f"line numbers are Unix seconds up to {LINE_MAX}, and the next would be {line}: check the clock")
+        raise InvalidRequest(f"the next log lineage number, {line} (Unix seconds), would exceed {LINE_MAX}: check the clock")
     return line
 
 
 def restored_line(known: int, wall_ms: int, number: int) -> int:
-    """The number of the line that the `number`th restore of an archive begins, from 1 on. It is above the lines of recoveries
-    and earlier restores in the same second, which the archive may not know.
+    """Return the number of the line that the `number`th restore of an archive begins, counting from 1.
+
+    It exceeds the lines of recoveries and earlier restores in the same second, which the archive may not have recorded.
     """
     return next_line(next_line(known, wall_ms) + number - 1, wall_ms)
 
 
 def _numbered(forks: tuple[LogIndex, ...], numbers: tuple[int, ...]) -> Lineage:
-    """A lineage in its stored form, so that equal histories compare equal."""
+    """Build a lineage in its canonical stored form, so that equal histories compare equal."""
     stored = [0, *numbers]
     while len(stored) > 1 and stored[-1] == stored[-2] + 1:
         stored.pop()

@@ -1,10 +1,10 @@
-"""The log of one replica: recent entries in memory (the tail), and older ones in the stored log.
+"""A replica's Raft log: recent entries in memory (the tail), backed by the stored log.
 
-Indexes are contiguous and terms never decrease. So binary search finds where a term begins. If two logs have an entry with the
-same index and term, they are equal up to it (paper 5.3, log matching).
+Indexes are contiguous and terms never decrease, so binary search finds the start of a term. If two logs have an entry with the
+same index and term, they are identical up to that entry (paper 5.3, log matching).
 
-Invariants: snapshot.index <= persisted <= last_index, and all entries after `persisted` are in the tail. So the stored log is
-never asked for an entry that its owner may not have written yet. Runs are never changed: the disk, followers and apply share
+Invariants: snapshot.index <= persisted <= last_index, and all entries after `persisted` are in the tail, so Raft never reads an
+entry from storage that the owner may not have written yet. Runs are immutable, because storage, replication and apply share
 them.
 """
 
@@ -20,27 +20,28 @@ from cluster.raft.events import LogStorage
 from cluster.raft.messages import AppendEntries, Run, SnapshotMeta
 
 ENTRY_OVERHEAD_BYTES = 16
-"""Added to the size of each payload, so that the limits hold for many tiny entries too."""
+"""Added to the size of each payload, so that byte limits also bound the number of tiny entries."""
 
 
 def size_of(payloads: list[bytes]) -> int:
-    """The size of these entries for all limits of this package."""
+    """Return the size of these entries as counted by all limits in this package."""
     return sum(map(len, payloads)) + ENTRY_OVERHEAD_BYTES * len(payloads)
 
 
 def check_append(message: AppendEntries) -> None:
-    """Raise InvalidRequest unless the runs follow the previous entry and each other, and their configurations are
-    consistent."""
+    """Raise InvalidRequest unless the runs are contiguous after the previous entry and their configurations are valid."""
     last, last_term = message.previous_index, message.previous_term
     for run in message.runs:
         if run.first_index != last + 1 or not run.payloads or not last_term <= run.term <= message.term:
-            raise InvalidRequest(f"run at {run.first_index} of term {run.term} does not follow {last} of term {last_term}")
+            raise InvalidRequest(
+                f"entries at index {run.first_index} (term {run.term}) cannot follow index {last} (term {last_term})"
+            )
         entries_in(run)
         last, last_term = run.last_index, run.term
 
 
 def runs_after(runs: list[Run], index: LogIndex) -> list[Run]:
-    """The entries after `index`."""
+    """Return the entries after `index`."""
     kept: list[Run] = []
     for run in runs:
         if run.first_index > index:
@@ -51,7 +52,7 @@ def runs_after(runs: list[Run], index: LogIndex) -> list[Run]:
 
 
 def _head(run: Run, first: LogIndex, last: LogIndex, bytes_max: int) -> Run:
-    """Entries first..last of a run, as many as fit in `bytes_max`, at least one."""
+    """Return the entries first..last of a run that fit in `bytes_max`, and at least one."""
     payloads = run.payloads[first - run.first_index : last + 1 - run.first_index]
     count = size = 0
     for payload in payloads:
@@ -63,10 +64,12 @@ def _head(run: Run, first: LogIndex, last: LogIndex, bytes_max: int) -> Run:
 
 
 class Log:
-    """One replica's log.
+    """A replica's Raft log, with recent entries cached in memory and older ones read from storage.
 
-    snapshot: the log starts after it. last_index, last_term: of the newest entry, or of the snapshot if there is none.
-    persisted: all entries up to here are durable. tail_bytes: the size of the entries in memory.
+    snapshot: the snapshot after which the log starts.
+    last_index, last_term: the index and term of the last entry, or of the snapshot if the log is empty.
+    persisted: the index up to which the log is durable.
+    tail_bytes: the size of the entries in memory.
     """
 
     __slots__ = ("_firsts", "_runs", "_sizes", "_storage", "last_index", "last_term", "persisted", "snapshot", "tail_bytes")
@@ -84,11 +87,11 @@ class Log:
 
     @property
     def tail_first(self) -> int:
-        """The first entry in memory."""
+        """The index of the first entry in memory."""
         return self._firsts[0] if self._firsts else self.last_index + 1
 
     def term_of(self, index: LogIndex) -> Term:
-        """Term of a retained entry or of the snapshot index. Raises KeyError outside."""
+        """Return the term of a retained entry or of the snapshot index. Raises KeyError for any other index."""
         if index == self.last_index:
             return self.last_term
         if index == self.snapshot.index:
@@ -104,9 +107,9 @@ class Log:
         return self.snapshot.index <= index <= self.last_index and self.term_of(index) == term
 
     def append(self, run: Run, size: int) -> None:
-        """Append a run. size: its `size_of`."""
+        """Append a run whose `size_of` is `size`."""
         assert run.first_index == self.last_index + 1, "a run must follow the log without a gap"
-        assert run.term >= self.last_term, "terms never fall along a log"
+        assert run.term >= self.last_term, "terms must not decrease along the log"
         if not self._runs:
             self._firsts = []
             self._runs = []
@@ -136,8 +139,10 @@ class Log:
         self.persisted = min(self.persisted, self.last_index)
 
     def slice(self, first: LogIndex, last: LogIndex, bytes_max: int) -> tuple[list[Run], int]:
-        """The entries from `first` on and their size: at least one, and as many up to `last` as fit in `bytes_max`. It may also
-        end where the stored log ends and the tail begins. Raises KeyError when `first` is not in the log."""
+        """Return the entries from `first` up to `last` that fit in `bytes_max` (at least one), and their size.
+
+        The result may also stop where the in-memory tail begins. Raises KeyError if `first` is not in the log.
+        """
         if not self.snapshot.index < first <= last <= self.last_index:
             raise KeyError(first)
         tail_first = self.tail_first
@@ -164,17 +169,17 @@ class Log:
         return result, total
 
     def first_conflict(self, run: Run) -> LogIndex | None:
-        """The first entry that conflicts with `run`, or None. The entry before `run` must match.
+        """Return the index of the first entry that conflicts with `run`, or None. The entry before `run` must match.
 
-        Only entries from the first conflict on may be deleted (paper 5.3, trap 25). Terms never decrease, so matching entries
-        come first, and comparing the last common one is usually enough.
+        The log may be truncated only at the first conflict (paper 5.3, trap 25). Terms never decrease, so matching entries come
+        first, and comparing the last overlapping entry is usually enough.
         """
         end = min(run.last_index, self.last_index)
         if run.first_index > end or self.term_of(LogIndex(end)) == run.term:
             return None
         if self.term_of(run.first_index) != run.term:
             return run.first_index
-        low, high = run.first_index, LogIndex(end)  # low agrees, high does not
+        low, high = run.first_index, LogIndex(end)  # low matches, high conflicts
         while high - low > 1:
             middle = LogIndex((low + high) // 2)
             if self.term_of(middle) == run.term:
@@ -184,15 +189,17 @@ class Log:
         return high
 
     def newest_at_most(self, index: LogIndex, term: Term) -> LogIndex:
-        """The newest entry up to `index` whose term is at most `term`. No later entry can match one of that term at `index`.
+        """Return the last index up to `index` whose term is at most `term`. No later entry can match a log with `term` at
+        `index`.
 
-        The snapshot's index if there is none: all entries in a snapshot are committed, so they match."""
+        If there is none, return the snapshot's index: entries in a snapshot are committed, so they always match.
+        """
         low, high = self.snapshot.index, min(index, self.last_index)
         if high <= low:
             return low
         if self.term_of(high) <= term:
             return high
-        while high - low > 1:  # high is above the term, low is the answer or below it
+        while high - low > 1:  # the term at high is too large; low is at or below the result
             middle = LogIndex((low + high) // 2)
             if self.term_of(middle) <= term:
                 low = middle
@@ -201,13 +208,13 @@ class Log:
         return low
 
     def compact_to(self, meta: SnapshotMeta) -> None:
-        """Start the log after `meta`, which is one of its entries, and free the memory up to there."""
-        assert self.matches(meta.index, meta.term), "a log is compacted at one of its own entries"
+        """Compact the log up to `meta`, which must match one of its entries, and free their memory."""
+        assert self.matches(meta.index, meta.term), "the compaction point must be an entry of the log"
         self._drop_through(meta.index, 0)
         self.snapshot = meta
 
     def reset_to(self, meta: SnapshotMeta) -> None:
-        """Replace the whole log by a snapshot that is durable."""
+        """Replace the whole log with a durable snapshot."""
         self._firsts = self._runs = self._sizes = NO_ITEMS
         self.tail_bytes = 0
         self.snapshot = meta
@@ -215,9 +222,9 @@ class Log:
         self.last_term = meta.term
 
     def trim(self, floor: LogIndex, bytes_max: int) -> None:
-        """Free the memory of durable entries up to `floor`, oldest first, until at most `bytes_max` is used."""
+        """Evict durable entries up to `floor` from memory, oldest first, until at most `bytes_max` is used."""
         if self.tail_bytes > bytes_max:
-            # Down to three quarters, so that not every append trims again.
+            # Trim to three quarters of the limit, so that the next append does not trim again.
             self._drop_through(min(floor, self.persisted), bytes_max * 3 // 4)
 
     def _drop_through(self, floor: LogIndex, bytes_max: int) -> None:
@@ -233,16 +240,18 @@ class Log:
                 del self._firsts[:drop], self._runs[:drop], self._sizes[:drop]
 
     def invariants(self) -> None:
-        """Assert the invariants of this module. Runs are never changed, so only the newest one's size is counted."""
-        assert self.snapshot.index <= self.persisted <= self.last_index, "persisted lies between snapshot and last"
-        assert self.tail_first <= self.persisted + 1, "what is not durable is in memory"
+        """Assert the invariants of this module. Runs are immutable, so only the last run's size is recomputed."""
+        assert self.snapshot.index <= self.persisted <= self.last_index, (
+            "persisted must be between the snapshot and the last index"
+        )
+        assert self.tail_first <= self.persisted + 1, "entries that are not durable must be in memory"
         expected, term, total = self.tail_first, Term(0), 0
         for first, run, size in zip(self._firsts, self._runs, self._sizes, strict=True):
             assert first == run.first_index == expected, "tail runs are contiguous"
             assert run.payloads, "runs are never empty"
-            assert run.term >= term, "terms never fall along the tail"
+            assert run.term >= term, "terms must not decrease along the tail"
             expected, term, total = first + len(run.payloads), run.term, total + size
         assert expected == self.last_index + 1, "the tail ends at the last entry"
-        assert not self._runs or self._sizes[-1] == size_of(self._runs[-1].payloads), "a run's size is known"
-        assert total == self.tail_bytes, "the tail knows its size"
-        assert not self._runs or term == self.last_term, "last_term is of the last entry"
+        assert not self._runs or self._sizes[-1] == size_of(self._runs[-1].payloads), "the cached run size must be correct"
+        assert total == self.tail_bytes, "tail_bytes must equal the size of the tail"
+        assert not self._runs or term == self.last_term, "last_term must be the term of the last entry"

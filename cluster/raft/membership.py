@@ -1,14 +1,13 @@
-"""How a leader changes the configuration of its group (paper section 6; thesis 4.2.2, 4.3).
+"""The leader's side of a configuration change (paper section 6; thesis 4.2.2, 4.3).
 
-    1. ChangeConfiguration appends the joint configuration. Each replica uses it as soon as the entry is in its log.
-    2. When that entry is committed in this leadership, the leader appends the final configuration. No client has to ask for it,
-       and a new leader does it too (traps 43, 46).
-    3. A leader without a vote in the final configuration transfers its leadership once that is committed, and steps down (trap
-       45).
+1. ChangeConfiguration appends the joint configuration. Each replica uses it as soon as the entry is in its log.
+2. Once that entry and an entry of the current term are committed, the leader appends the final configuration. This needs no
+   client request, and a new leader does it too (traps 43, 46).
+3. A leader that is not a voter in the final configuration transfers leadership once that commits, and steps down (trap 45).
 
-`configuration` has the allowed changes, `state` the adoption and the rollback of configuration entries.
+`configuration` defines the allowed changes, and `state` adopts and rolls back configuration entries.
 
-Invariant: at most one configuration entry is uncommitted, and a joint configuration is left before the next change (trap 41).
+Invariant: at most one configuration entry is uncommitted, and a joint configuration ends before the next change (trap 41).
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from cluster.raft.state import State
 
 
 def on_change(state: State, event: ChangeConfiguration, now_ms: float) -> None:
-    """Leader. Append the next configuration, or refuse the change."""
+    """Append the next configuration as leader, or reject the change."""
     state.effects.refusal = refusal = _refusal(state)
     if refusal is not None:
         return
@@ -37,7 +36,7 @@ def on_change(state: State, event: ChangeConfiguration, now_ms: float) -> None:
     for replica in wanted.voters:
         if replica in state.configuration.learners and not _close(state, replica, now_ms):
             state.effects.refusal = LearnerBehind(
-                f"replica {replica} lacks too much of the log to vote", retry_after_ms=state.config.overloaded_retry_ms
+                f"cannot promote replica {replica}: it is too far behind", retry_after_ms=state.config.overloaded_retry_ms
             )
             return
     _append(state, wanted, now_ms)
@@ -49,15 +48,15 @@ def _refusal(state: State) -> ClusterError | None:
     if state.transfer_to is not None or state.retiring:
         return transfer.transferring(state)
     if state.commit_index < state.term_start or state.commit_index < state.configured:
-        # Otherwise two leaders could change different old configurations, and commit with quorums that share no replica (trap
-        # 41).
-        return ChangePending("an earlier entry must be committed first", retry_after_ms=state.config.overloaded_retry_ms)
+        # Otherwise two leaders could start from different configurations and commit with disjoint quorums (trap 41).
+        return ChangePending(
+            "cannot change membership until an earlier entry is committed", retry_after_ms=state.config.overloaded_retry_ms
+        )
     return None
 
 
 def _close(state: State, replica: ReplicaId, now_ms: float) -> bool:
-    """Whether a learner has nearly all entries, so that it can acknowledge new ones at once as a voter (thesis 4.2.1, trap
-    44)."""
+    """Whether a learner has caught up enough to acknowledge new entries promptly as a voter (thesis 4.2.1, trap 44)."""
     progress = state.progress[replica]
     heard_ms = max(progress.heard_ms, state.liveness.acked_sent_ms(replica, state.term))
     return (
@@ -79,25 +78,25 @@ def _append(state: State, wanted: Configuration, now_ms: float) -> None:
             if not state.progress:
                 state.progress = {}
             state.progress[peer] = Progress(index, now_ms)
-    reads.answer_confirmed(state)  # the quorum may be this replica alone now, and then no acknowledgement need ever come
+    reads.answer_confirmed(state)  # this replica alone may now be a quorum, so no acknowledgement may ever arrive
 
 
 def settle(state: State, now_ms: float) -> None:
-    """Leader, at the end of each step: leave a committed joint configuration, or give up leadership without a vote."""
+    """After each leader step, leave a committed joint configuration, or give up leadership if no longer a voter."""
     joint = bool(state.configuration.outgoing)
     if not joint and state.replica in state.configuration.voters:
         return
     if state.commit_index < max(state.configured, state.term_start):
         return
     if joint:
-        # Not during a leadership transfer: the successor must get a log that does not grow.
+        # Wait during a leadership transfer, because the log must not grow while the target catches up.
         if state.transfer_to is None:
             _append(state, configuration.leave_joint(state.configuration), now_ms)
     elif not state.retiring:
         state.retiring = True
         if state.transfer_to is None:
             successor = transfer.best_successor(state)
-            assert successor is not None, "a group has voters, and the leader is none of them"
+            assert successor is not None, "a leader that is not a voter must have a successor"
             transfer.begin(state, successor, now_ms)
     elif state.transfer_to is None:
         roles.become_follower(state, state.term, None, now_ms)

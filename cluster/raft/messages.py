@@ -1,10 +1,10 @@
-"""The messages between replicas, and the values that they store.
+"""The messages that replicas exchange, and the values that they persist.
 
-All are msgspec structs encoded as arrays. One call in C encodes or checks a whole frame, so no Python code runs per entry. The
-frame names the shard and the sender, the message does not.
+All are msgspec structs encoded as arrays. One C call encodes or validates a whole frame, so no Python code runs per entry. The
+shard and the sender are in the frame, not in the message.
 
-Entries travel in runs: consecutive entries of one term. The leader encodes a payload once; the same bytes go to its log, to
-followers and to their logs. An empty payload is the no-op of a new leader, and one that begins with the byte 0xC1 a
+Entries are sent in runs: consecutive entries of one term. The leader encodes a payload once, and the same bytes go to its log,
+to the followers and to their logs. An empty payload is a new leader's no-op, and a payload that begins with 0xC1 is a
 configuration.
 """
 
@@ -20,7 +20,7 @@ Places = tuple[tuple[ReplicaId, NodeId], ...]
 
 
 class Run(Struct, frozen=True, array_like=True, gc=False):
-    """Entries `first_index .. first_index + len(payloads) - 1`, all of `term`. Never empty."""
+    """A non-empty sequence of consecutive log entries of one term, starting at `first_index`."""
 
     first_index: LogIndex
     term: Term
@@ -32,10 +32,11 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(Struct, frozen=True, array_like=True, gc=False):
-    """The term and the vote, as one durable value. It is written before a message that depends on it leaves.
+    """A replica's current term and vote, which are persisted together before any message that depends on them is sent.
 
-    vote: 0 for none. configured: the indexes of the configuration entries in the log, so that a restart finds them without
-        reading the log. Entries that a snapshot has replaced may still be named.
+    vote: the candidate voted for, or 0.
+    configured: the indexes of the configuration entries, so that a restart finds them without scanning the log. It may still
+        list entries that a snapshot has replaced.
     """
 
     term: Term
@@ -44,19 +45,19 @@ class HardState(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Configuration(Struct, frozen=True, array_like=True):
-    """The voters and learners of a group, each sorted. `cluster.raft.configuration` has the rules.
+    """The membership of a Raft group: its voters and learners, each sorted. `cluster.raft.configuration` defines the rules.
 
-    outgoing: the old voters, in a joint configuration only (thesis 4.3). Every quorum then needs a majority of them too. One
-        that becomes a learner is in `learners` already.
-    highest: ids up to this one are never used for a new member (trap 12).
-    places: the node of each member; a node has at most one. Raft does not use it. It is here so that the group's log and its
-        snapshots say where the group is. Empty if the owner keeps it elsewhere.
-    recovered: the entries at which the group went on from one survivor after it had lost its majority. They stay in all later
-        configurations, because entries may have been lost there.
-    lines: the numbers of the lines that began at those entries. Read both through `lineage`.
-    inherited: replaying the parent line up to this entry, and this log from there on, gives the group's state. 0 if no such
-        entry is known. Raft uses neither this nor the next field.
-    loaded: whether a recovery has made this configuration up, for a replica that it has loaded from the archive.
+    outgoing: the old voters, in a joint configuration only (thesis 4.3). Every quorum then needs a majority of them too. A
+        voter that is being demoted is already listed in `learners`.
+    highest: the highest replica ID ever used. IDs up to it are never given to new members (trap 12).
+    places: the node of each member, with at most one member per node. Raft does not use it, but it lets the log and snapshots
+        record the group's placement. Empty if the owner stores the placement elsewhere.
+    recovered: the indexes at which the group continued from one survivor after a quorum loss. All later configurations keep
+        them, because entries may have been lost at those points.
+    lines: the numbers of the history branches (lines) that began at those indexes. Read both fields through `lineage`.
+    inherited: an index such that replaying the parent line up to it, and this log after it, yields the group's state; 0 if none
+        is known. Raft uses neither this field nor `loaded`.
+    loaded: whether a recovery synthesized this configuration for a replica that it loaded from the archive.
     """
 
     voters: tuple[ReplicaId, ...]
@@ -76,9 +77,10 @@ class Configuration(Struct, frozen=True, array_like=True):
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):
-    """The last entry in a snapshot, and the configuration at that entry. Index 0 means that there is no snapshot.
+    """The metadata of a snapshot: its last log entry, and the configuration in effect at that entry.
 
-    configured: the index of that configuration's entry; 0 for the group's first one.
+    index: the index of the last entry, or 0 if there is no snapshot.
+    configured: the index of the configuration's entry, or 0 for the group's initial configuration.
     """
 
     index: LogIndex
@@ -88,10 +90,10 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
 
 
 class RequestVote(Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """A candidate asks a voter for its vote (paper 5.2 and 5.4.1).
+    """A candidate's request for a vote (paper 5.2 and 5.4.1).
 
-    pre: a pre-vote (thesis 9.6); `term` is then the one that the candidate would enter. transfer: the leader has asked for this
-        campaign, so voters do not refuse because they hear it (thesis 3.10, 4.2.3).
+    pre: whether this is a pre-vote (thesis 9.6). If so, `term` is the term that the candidate would enter.
+    transfer: whether the leader requested this campaign, in which case voters ignore leader stickiness (thesis 3.10, 4.2.3).
     """
 
     term: Term
@@ -102,9 +104,10 @@ class RequestVote(Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class RequestVoteReply(Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """The voter's answer.
+    """A voter's response to RequestVote.
 
-    term: that of the request if granted, the voter's own if refused (trap 17). pre: as in the request.
+    term: the request's term if the vote is granted, or the voter's own term if it is rejected (trap 17).
+    pre: copied from the request.
     """
 
     term: Term
@@ -113,10 +116,10 @@ class RequestVoteReply(Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class AppendEntries(Struct, frozen=True, array_like=True, tag=3):
-    """Leader to follower: new entries (paper 5.3). `runs` follow the entry `previous_index` without a gap.
+    """A leader's request to append entries to a follower's log (paper 5.3). `runs` directly follow `previous_index`.
 
-    Without runs it is a probe or a commit notice. A probe has commit index 0 and always gets a reply. A notice brings a newer
-    commit index and gets one only if the previous entry does not match, or if the index was known.
+    Without runs, it is a probe or a commit notice. A probe has commit index 0 and is always answered. A notice carries a newer
+    commit index, and is answered only if the previous entry does not match or the follower already knew that index.
     """
 
     term: Term
@@ -127,10 +130,10 @@ class AppendEntries(Struct, frozen=True, array_like=True, tag=3):
 
 
 class AppendEntriesReply(Struct, frozen=True, array_like=True, gc=False, tag=5):
-    """Follower to leader: its log is durable up to here, or does not match.
+    """A follower's response to AppendEntries: its log either is durable up to `index` or does not match there.
 
-    index: if accepted, the last entry that the message has verified; if rejected, its `previous_index`.
-    hint_index, hint_term: if rejected, the follower's newest entry that may match; if accepted, its commit index and its term.
+    index: the last entry that the request verified if it was accepted, or its `previous_index` if it was rejected.
+    hint_index, hint_term: the follower's last entry that may match if rejected, or its commit index and term if accepted.
     """
 
     term: Term
@@ -141,9 +144,9 @@ class AppendEntriesReply(Struct, frozen=True, array_like=True, gc=False, tag=5):
 
 
 class SnapshotOffer(Struct, frozen=True, array_like=True, tag=6):
-    """Leader to follower: the next entry was compacted, so a snapshot will follow (the paper's InstallSnapshot, section 7).
+    """A leader's announcement of a snapshot to a follower that needs compacted entries (InstallSnapshot, paper section 7).
 
-    The follower replies with AppendEntriesReply if it needs no snapshot. The owner transfers the data.
+    The follower responds with AppendEntriesReply if it does not need the snapshot. The owner transfers the data.
     """
 
     term: Term
@@ -151,8 +154,10 @@ class SnapshotOffer(Struct, frozen=True, array_like=True, tag=6):
 
 
 class TimeoutNow(Struct, frozen=True, array_like=True, gc=False, tag=7):
-    """Leader to its successor: campaign at once (thesis 3.10). Ignored unless the receiver is in `term` and its log ends at
-    `last_index` (trap 38)."""
+    """A leader's request that the target of a leadership transfer campaign immediately (thesis 3.10).
+
+    The receiver ignores it unless it is in `term` and its log ends at `last_index` (trap 38).
+    """
 
     term: Term
     last_index: LogIndex

@@ -1,7 +1,7 @@
-"""What a leader knows of one follower: which entries it has, which are in flight, and when to send again.
+"""The leader's view of one follower: which entries it has, which are in flight, and when to retry.
 
-Invariants: 0 <= match_index < next_index, and `match_index` only rises during a leadership. While a reply is expected,
-`retry_at_ms` is finite, so that a lost message or a full window never blocks a follower for ever (trap 30).
+Invariants: 0 <= match_index < next_index, and `match_index` never decreases within a term. While a response is expected,
+`retry_at_ms` is finite, so a lost message or a full window cannot block a follower indefinitely (trap 30).
 """
 
 from __future__ import annotations
@@ -15,25 +15,31 @@ from cluster.raft.events import NEVER
 
 
 class ProgressState(enum.Enum):
-    """How the leader sends entries to a follower."""
+    """The mode in which the leader replicates to a follower."""
 
     PROBE = "probe"
-    """It does not know up to where the logs are equal: one message at a time, until one is accepted."""
+    """The match index is unknown, so the leader sends one message at a time until one is accepted."""
     REPLICATE = "replicate"
-    """It sends further entries before earlier ones are acknowledged, within the limits of the window."""
+    """The leader pipelines entries, within the limits of the window."""
     SNAPSHOT = "snapshot"
-    """The next entry was compacted: it sends nothing until the follower acknowledges an entry that is still in the log."""
+    """The next entry was compacted, so the leader sends no entries until the follower acknowledges one that is still in the
+    log.
+    """
 
 
 class Progress:
-    """The progress of one follower. A new leader begins with empty ones.
+    """The leader's replication state for one follower. Each new leader starts from scratch.
 
-    match_index: up to here the follower has the leader's entries durably. next_index: the first entry that was not sent yet.
-    inflight: (last index, bytes) of each unacknowledged message, oldest first.
-    pending_snapshot: in SNAPSHOT, the index of the offered snapshot; the leader keeps its log from there.
-    commit_index: the follower's commit index, as it last replied. commit_sent: the newest commit index that was sent to it.
-    heard_ms: when it last replied in this term. sent_ms: when the newest message was sent that expects a reply.
-    probe_sent: in PROBE, a message has no reply yet. retries: how many messages in a row got no reply.
+    match_index: the index up to which the follower has durably stored the leader's entries.
+    next_index: the first entry that has not been sent yet.
+    inflight: the (last index, bytes) of each unacknowledged message, oldest first.
+    pending_snapshot: in SNAPSHOT, the index of the offered snapshot. The leader retains its log after that index.
+    commit_index: the commit index that the follower last reported.
+    commit_sent: the highest commit index sent to the follower.
+    heard_ms: when the follower last responded in this term.
+    sent_ms: when the leader last sent a message that expects a response.
+    probe_sent: in PROBE, whether a probe is outstanding.
+    retries: the number of consecutive messages without a response.
     """
 
     __slots__ = (
@@ -68,7 +74,7 @@ class Progress:
         self.inflight_bytes = 0
 
     def sent(self, last: LogIndex, size: int) -> None:
-        """A message with entries up to `last` was sent."""
+        """Record that a message with entries up to `last` was sent."""
         if not self.inflight:
             self.inflight = []
         self.inflight.append((last, size))
@@ -76,7 +82,7 @@ class Progress:
         self.next_index = LogIndex(last + 1)
 
     def accepted(self, index: LogIndex) -> bool:
-        """The follower has verified its log up to `index`. True if `match_index` rose; it never falls (trap 29)."""
+        """Record an acknowledgement up to `index`, and return whether `match_index` advanced. It never decreases (trap 29)."""
         while self.inflight and self.inflight[0][0] <= index:
             self.inflight_bytes -= self.inflight.pop(0)[1]
         if index <= self.match_index:
@@ -86,17 +92,17 @@ class Progress:
         return True
 
     def probe(self, next_index: LogIndex) -> None:
-        """Go back to PROBE, from `next_index` on or from the first entry after `match_index`."""
+        """Enter PROBE at `next_index`, or just after `match_index` if that is higher."""
         self._restart(ProgressState.PROBE)
         self.next_index = max(next_index, LogIndex(self.match_index + 1))
 
     def replicate(self) -> None:
-        """The logs are equal up to `match_index`: go to REPLICATE from there."""
+        """Enter REPLICATE just after `match_index`."""
         self._restart(ProgressState.REPLICATE)
         self.next_index = LogIndex(self.match_index + 1)
 
     def wait_for_snapshot(self, index: LogIndex) -> None:
-        """Go to SNAPSHOT, with an offered snapshot up to `index`."""
+        """Enter SNAPSHOT after offering a snapshot up to `index`."""
         self._restart(ProgressState.SNAPSHOT)
         self.pending_snapshot = index
 
@@ -108,11 +114,11 @@ class Progress:
         self.inflight_bytes = 0
 
     def invariants(self) -> None:
-        assert 0 <= self.match_index < self.next_index, "match lies before next"
-        assert self.inflight_bytes == sum(size for _, size in self.inflight), "bytes in flight are those of the appends"
-        assert self.state is ProgressState.REPLICATE or not self.inflight, "only replication sends ahead"
+        assert 0 <= self.match_index < self.next_index, "match_index must be below next_index"
+        assert self.inflight_bytes == sum(size for _, size in self.inflight), "inflight_bytes must match the appends in flight"
+        assert self.state is ProgressState.REPLICATE or not self.inflight, "only REPLICATE pipelines appends"
         assert (self.state is ProgressState.SNAPSHOT) == (self.pending_snapshot > 0), (
             "a snapshot is pending exactly in SNAPSHOT"
         )
         if self.probe_sent or self.inflight or self.state is ProgressState.SNAPSHOT:
-            assert self.retry_at_ms < math.inf, "what awaits an answer has a time to stop waiting (trap 30)"
+            assert self.retry_at_ms < math.inf, "an outstanding message must have a timeout (trap 30)"

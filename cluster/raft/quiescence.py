@@ -1,17 +1,17 @@
-"""Quiescence: a replica without work sleeps. It has no deadline, so an idle group costs its node nothing (traps 50 to 53).
+"""Quiescence: an idle replica stops its timer, so an idle group costs its node nothing (traps 50 to 53).
 
-A sleeping replica relies on what liveness showed when it fell asleep. The owner steps `LivenessChanged` when that may have
-changed; no timer is needed. Three kinds of replicas sleep:
+Identifiers call this sleeping. A quiesced replica relies on the node liveness that it last observed, and the owner steps
+`LivenessChanged` when that may have changed. Three kinds of replica quiesce:
 
-    a follower    that has all entries, and whose leader's node lists the group in this term
-    a leader      whose followers have all entries or are away, while a quorum acknowledges heartbeats
-    a follower without a leader, when too few voters are alive for an election
+- a follower that has applied all entries, and whose leader's node lists the group in this term;
+- a leader whose followers are all up to date or unreachable, while a quorum acknowledges its heartbeats;
+- a follower without a leader, while too few voters are alive for an election.
 
-Nearly every event wakes the replica, and is then handled as if it had never slept. Replicas do not agree on sleeping, and one
-may sleep while the others are awake. Clocks go on during sleep, so votes, leases and CheckQuorum work as always (trap 52).
+Almost every event wakes the replica and is then handled normally. Quiescence is a local decision, so one replica may quiesce
+while the others are active. Time continues to pass, so votes, leases and CheckQuorum work as usual (trap 52).
 
-Invariants: while a replica sleeps, no write, proposal, read, transfer or configuration change is in progress. A leader that
-wakes without its quorum steps down before it handles the event.
+Invariants: a quiesced replica has no write, proposal, read, transfer or configuration change in progress. A leader that wakes
+without a quorum steps down before it handles the event.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from cluster.raft.state import State
 
 
 def sleep_if_idle(state: State, now_ms: float) -> None:
-    """After a check of liveness: fall asleep if there is nothing to wait for."""
+    """Quiesce if the replica has nothing to wait for. Called after a liveness check."""
     if state.writes:
         return
     done = state.last_applied == state.log.last_index
@@ -38,13 +38,13 @@ def sleep_if_idle(state: State, now_ms: float) -> None:
         else:
             state.asleep = done and _recent(state, state.liveness.leader_heard_ms(state.leader, state.term), now_ms)
     if state.asleep:
-        state.log.trim(state.last_applied, 0)  # what is still needed can be read from disk
-        if not state.config.lease_reads:  # otherwise it is the beginning of a promise
-            state.heard_ms = NEVER  # a sleeper is not told `LeaderLost`, so only liveness may speak for its leader
+        state.log.trim(state.last_applied, 0)  # entries can be reread from disk if needed
+        if not state.config.lease_reads:  # with leases, `heard_ms` marks the start of a promise
+            state.heard_ms = NEVER  # a quiesced replica gets no `LeaderLost`, so it must rely on node liveness alone
 
 
 def wake(state: State, now_ms: float) -> None:
-    """Before the event is handled: restart the timers. A leader without a quorum steps down."""
+    """Restart the timers before an event is handled. A leader without a quorum steps down."""
     state.asleep = False
     if state.role is not Role.LEADER:
         roles.arm_election(state, now_ms)
@@ -55,7 +55,7 @@ def wake(state: State, now_ms: float) -> None:
 
 
 def _leader_may_sleep(state: State, now_ms: float) -> bool:
-    """Whether nothing is in progress, all followers that are alive have all entries, and a quorum acknowledges heartbeats."""
+    """Whether nothing is in progress, all live followers are up to date, and a quorum acknowledges heartbeats."""
     if state.reads_waiting or state.transfer_to is not None or state.configuration.outgoing:
         return False
     if state.replica not in state.configuration.voters:

@@ -1,8 +1,8 @@
-"""Majorities. Votes, commits, reads and CheckQuorum all use these functions, so that they agree (trap 36).
+"""Quorum arithmetic, shared by elections, commits, reads and CheckQuorum so that they cannot disagree (trap 36).
 
-`agreed_value` and `vote_result` take a configuration, joint ones included; `majority_value` and `tally` are one majority.
+`agreed_value` and `vote_result` take a configuration, which may be joint. `majority_value` and `tally` handle one voter set.
 
-Invariant: any two quorums of one configuration have a common member.
+Invariant: any two quorums of one configuration intersect.
 """
 
 from __future__ import annotations
@@ -18,25 +18,27 @@ Value = TypeVar("Value", int, float)
 
 
 class VoteResult(enum.Enum):
+    """The outcome of an election or pre-vote, given the votes received so far."""
+
     WON = "won"
     LOST = "lost"
     PENDING = "pending"
 
 
 def majority(voters: int) -> int:
-    """The smallest majority of this many voters."""
-    assert voters > 0, "a quorum needs voters"
+    """Return the size of the smallest majority of this many voters."""
+    assert voters > 0, "a quorum requires at least one voter"
     return voters // 2 + 1
 
 
 def majority_value(values: Iterable[Value]) -> Value:
-    """The highest value that a majority of the voters has reached. values: that of each voter."""
+    """Return the highest value that a majority has reached, given one value per voter."""
     ordered = sorted(values)
     return ordered[len(ordered) - majority(len(ordered))]
 
 
 def tally(voters: Iterable[ReplicaId], votes: Mapping[ReplicaId, bool]) -> VoteResult:
-    """Count the votes of `voters`, each once. Votes of other replicas do not count (trap 15)."""
+    """Count one vote for each of `voters`, ignoring votes from other replicas (trap 15)."""
     granted = refused = total = 0
     for voter in voters:
         total += 1
@@ -51,8 +53,7 @@ def tally(voters: Iterable[ReplicaId], votes: Mapping[ReplicaId, bool]) -> VoteR
 
 
 def agreed_value(configuration: Configuration, value_of: Callable[[ReplicaId], Value]) -> Value:
-    """The highest value that a quorum has reached: a majority of the voters, and of the outgoing ones if there are any
-    (thesis 4.3)."""
+    """Return the highest value that a majority of the voters, and of any outgoing voters, has reached (thesis 4.3)."""
     value = majority_value(map(value_of, configuration.voters))
     if configuration.outgoing:
         value = min(value, majority_value(map(value_of, configuration.outgoing)))

@@ -1,15 +1,15 @@
 """ReadIndex: linearizable reads without a log entry (thesis 6.4).
 
-A read gets an index: it may be answered once that entry is applied. The index is confirmed when a quorum has acknowledged, in
-this term, a heartbeat round that was sent after the read came. Until then no other leader can have committed anything. The
-index is at least that of this leader's no-op, because a new leader does not know yet how far earlier leaders had committed
-(trap 34).
+Each read is assigned an index, and may be served once that entry is applied. The index is confirmed when a quorum acknowledges,
+in this term, a heartbeat round that was sent after the read arrived. That proves that no newer leader had committed anything by
+then. The index is at least that of the leader's no-op, because a new leader does not yet know how far its predecessors
+committed (trap 34).
 
-A lease can replace the round. Such reads are returned separately, because the process may be stopped while it computes the
-answer. So the owner checks the lease again afterwards, with a new time.
+A lease can replace the round. Leased reads are returned separately, because the process may pause while it computes the result,
+so the owner must read the clock and recheck the lease afterwards.
 
-Invariant: an acknowledgement is matched to reads by the time at which its round was sent, never by a name that a retry could
-reuse (trap 35).
+Invariant: acknowledgements are matched to reads by the send time of their round, never by an ID that a retry could reuse (trap
+35).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from cluster.raft.state import State
 
 
 def on_read(state: State, event: Read, now_ms: float) -> None:
-    """Leader. Confirm the read by a lease, or let it wait for a quorum. Refuse it if too many wait."""
+    """Confirm a read under the lease, or queue it until a quorum confirms it. Reject it if too many reads are pending."""
     if len(state.reads_waiting) >= state.config.reads_pending_max:
         state.effects.reads_refused.append(event.context)
         return
@@ -38,12 +38,12 @@ def on_read(state: State, event: Read, now_ms: float) -> None:
 
 
 def refuse_read(state: State, event: Read, now_ms: float) -> None:
-    """Any role but leader."""
+    """Reject a read because this replica is not the leader."""
     state.effects.reads_refused.append(event.context)
 
 
 def on_peer_acked(state: State, event: PeerAcked, now_ms: float) -> None:
-    """Leader. An acknowledgement of another term proves nothing about this one."""
+    """Record a heartbeat acknowledgement as leader. An acknowledgement for another term proves nothing about this one."""
     if event.term != state.term or event.peer not in state.progress:
         return
     progress = state.progress[event.peer]
@@ -56,7 +56,7 @@ def on_peer_acked(state: State, event: PeerAcked, now_ms: float) -> None:
 
 
 def answer_confirmed(state: State) -> None:
-    """Return the reads that a quorum has confirmed, oldest first. The quorum is the same as for commits (trap 36)."""
+    """Release the reads that a quorum has confirmed, oldest first. The quorum is the same as for commits (trap 36)."""
     waiting = state.reads_waiting
     acked = state.reads_acked
     confirmed_ms = quorum.agreed_value(

@@ -1,11 +1,11 @@
-"""A leader replicates its log: it appends, sends, commits, and steps down without a quorum (paper 5.3, 5.4.2).
+"""The leader's side of log replication: appending, sending, committing and CheckQuorum (paper 5.3, 5.4.2).
 
-Entries are sent to followers before the leader's own disk has them. The leader counts itself only when its write is durable
-(thesis 10.2.1, trap 7). Each follower has a small window of messages in flight. Entries that wait for it form one larger
-message.
+The leader sends entries in parallel with its own disk write, and counts itself toward the quorum only once that write is
+durable (thesis 10.2.1, trap 7). Each follower has a small window of messages in flight. Entries that wait for the window are
+batched into one larger message.
 
-Invariants: only entries of the leader's own term are committed by counting replicas (paper, figure 8, trap 24). Match indexes
-rise only by replies of this term (trap 28).
+Invariants: only entries of the leader's own term are committed by counting replicas (paper, figure 8, trap 24). Only responses
+from the current term advance match indexes (trap 28).
 """
 
 from __future__ import annotations
@@ -26,22 +26,24 @@ from cluster.raft.state import State
 
 
 def on_propose(state: State, event: Propose, now_ms: float) -> None:
-    """Append all payloads as one run, or refuse them all."""
+    """Append all payloads as one run, or reject them all."""
     payloads = event.payloads
     if not payloads or not all(payloads):
-        state.effects.refusal = InvalidRequest("a proposal has at least one payload and none of them empty")
+        state.effects.refusal = InvalidRequest("a proposal must have at least one payload, and no empty payloads")
         return
     if configuration.is_reserved(payloads):
-        state.effects.refusal = InvalidRequest(f"payloads that begin with {configuration.TAG:#x} are configurations")
+        state.effects.refusal = InvalidRequest(
+            f"payloads that begin with {configuration.TAG:#x} are reserved for configurations"
+        )
         return
     if state.transfer_to is not None:
         state.effects.refusal = transfer.transferring(state)
         return
     size = size_of(payloads)
     if state.proposals and state.uncommitted_bytes + size > state.config.uncommitted_bytes_max:
-        # The first proposal is always accepted, or one larger than the limit would be refused for ever (trap 33).
+        # The first proposal is always accepted, or one that exceeds the limit could never succeed (trap 33).
         state.effects.refusal = Overloaded(
-            f"{state.uncommitted_bytes} bytes wait for commit, at most {state.config.uncommitted_bytes_max} may",
+            f"too much uncommitted data: {state.uncommitted_bytes} bytes (limit {state.config.uncommitted_bytes_max})",
             retry_after_ms=state.config.overloaded_retry_ms,
         )
         return
@@ -59,8 +61,10 @@ def on_propose(state: State, event: Propose, now_ms: float) -> None:
 
 
 def flush(state: State, now_ms: float) -> None:
-    """Send each follower what it may get now. This runs at the end of each step, so a step sends a follower at most one commit
-    notice."""
+    """Send each follower as much as flow control allows.
+
+    This runs once at the end of each step, so a step sends each follower at most one commit notice.
+    """
     memo: tuple[LogIndex, AppendEntries, int] | None = None
     last_index = state.log.last_index
     config = state.config
@@ -92,7 +96,7 @@ def flush(state: State, now_ms: float) -> None:
             total += size
             progress.commit_sent = max(progress.commit_sent, append.commit)
             _await_answer(state, progress, now_ms)
-        # A follower with entries in flight gets the commit index with the next message after its reply.
+        # A follower with entries in flight receives the commit index in the next message after its response.
         if progress.commit_sent < state.commit_index and not progress.inflight and progress.state is ProgressState.REPLICATE:
             if alone:
                 _send_notice(state, peer, progress, now_ms)
@@ -102,19 +106,19 @@ def flush(state: State, now_ms: float) -> None:
 
 
 def only_snapshot_helps(state: State, peer: ReplicaId) -> bool:
-    """Whether a follower is known to need compacted entries. Nothing is known before it has replied in this term."""
+    """Whether a follower is known to need compacted entries. This is unknown until it responds in this term."""
     progress = state.progress.get(peer)
     return progress is not None and progress.state is ProgressState.SNAPSHOT
 
 
 def behind(state: State) -> dict[ReplicaId, LogIndex]:
-    """See `Raft.behind`."""
+    """Return the match index of each follower that is missing entries."""
     last_index = state.log.last_index
     return {peer: progress.match_index for peer, progress in state.progress.items() if progress.match_index < last_index}
 
 
 def inflight_bytes(state: State) -> int:
-    """The bytes of entries in flight to all followers."""
+    """Return the total size of the entries in flight to followers."""
     return sum([progress.inflight_bytes for progress in state.progress.values()])
 
 
@@ -126,8 +130,7 @@ def _append_from(state: State, first: LogIndex) -> tuple[AppendEntries, int]:
 
 
 def _send_probe(state: State, peer: ReplicaId, progress: Progress, now_ms: float) -> None:
-    """Send one message; its acceptance shows that the logs are equal up to there. Retries have no entries, because the follower
-    may be dead."""
+    """Send one message to find out whether the logs match. Retries carry no entries, because the follower may be down."""
     previous = LogIndex(progress.next_index - 1)
     if previous < state.log.snapshot.index:
         _offer_snapshot(state, peer, progress, now_ms)
@@ -136,7 +139,7 @@ def _send_probe(state: State, peer: ReplicaId, progress: Progress, now_ms: float
         append, _ = _append_from(state, progress.next_index)
         progress.commit_sent = max(progress.commit_sent, min(append.commit, append.runs[-1].last_index))
     else:
-        # With commit index 0 it brings nothing new, so the follower must reply.
+        # Commit index 0 distinguishes a probe from a commit notice, so the follower must respond.
         append = AppendEntries(state.term, previous, state.log.term_of(previous), LogIndex(0), [])
     state.send_now(peer, append)
     progress.probe_sent = True
@@ -144,10 +147,10 @@ def _send_probe(state: State, peer: ReplicaId, progress: Progress, now_ms: float
 
 
 def _send_notice(state: State, peer: ReplicaId, progress: Progress, now_ms: float) -> None:
-    """Send only the commit index. The follower does not reply, so a lost notice shows only in `progress.commit_index`."""
+    """Send only the commit index. The follower does not respond, so a lost notice shows only in `progress.commit_index`."""
     previous = progress.match_index
     if previous < state.log.snapshot.index:
-        return  # the previous entry was compacted: the next entries or a snapshot bring the commit index
+        return  # the previous entry was compacted; later entries or a snapshot will carry the commit index
     state.send_now(peer, AppendEntries(state.term, previous, state.log.term_of(previous), state.commit_index, []))
     progress.commit_sent = state.commit_index
     _await_answer(state, progress, now_ms)
@@ -169,19 +172,19 @@ def _await_answer(state: State, progress: Progress, now_ms: float) -> None:
 
 
 def _patience_ms(state: State, progress: Progress) -> float:
-    """How long to wait for a reply. It doubles with each missing one, up to a minimum election timeout."""
+    """Return the response timeout, which doubles with each retry up to a minimum election timeout."""
     doubled = state.config.resend_timeout_ms * float(1 << min(progress.retries, 16))
     return min(doubled, state.config.election_timeout_ms_min)
 
 
-# Replies
+# Responses
 
 
 def on_append_reply(state: State, sender: ReplicaId, reply: AppendEntriesReply, now_ms: float) -> None:
-    """Leader, reply of this term."""
+    """Handle a follower's response from the current term."""
     progress = state.progress.get(sender)
     if progress is None or reply.index > state.log.last_index:
-        return  # from a replica that is no member, or about entries that do not exist (trap 29)
+        return  # the sender is not a member, or refers to entries that do not exist (trap 29)
     progress.heard_ms = now_ms
     if reply.rejected:
         _rejected(state, progress, reply)
@@ -190,15 +193,15 @@ def on_append_reply(state: State, sender: ReplicaId, reply: AppendEntriesReply, 
 
 
 def _accepted(state: State, progress: Progress, reply: AppendEntriesReply, now_ms: float) -> None:
-    progress.commit_index = reply.hint_index  # it may be lower than before: a restarted follower does not know it
+    progress.commit_index = reply.hint_index  # may decrease, because a follower forgets it on restart
     news = progress.accepted(reply.index)
     if progress.state is ProgressState.PROBE:
-        # Only the reply to the probe itself ends PROBE, not a late reply to an earlier message.
+        # Only the response to the probe itself ends PROBE, not a delayed response to an earlier message.
         if reply.index >= progress.next_index - 1:
             progress.replicate()
             progress.commit_sent = progress.commit_index
     elif progress.state is ProgressState.SNAPSHOT and reply.index >= state.log.snapshot.index:
-        # Any entry that is still in the log ends SNAPSHOT, not only the offered index (trap 31).
+        # Acknowledging any entry that is still in the log ends SNAPSHOT, even if it is not the offered index (trap 31).
         progress.replicate()
         progress.commit_sent = progress.commit_index
     if news or not progress.inflight:
@@ -221,7 +224,7 @@ def _owes_answer(state: State, progress: Progress) -> bool:
 
 
 def _rejected(state: State, progress: Progress, reply: AppendEntriesReply) -> None:
-    """The logs differ at `reply.index`: probe the newest entry that may be equal. Outdated replies are ignored."""
+    """Handle a mismatch at `reply.index` by probing the last entry that may match. Stale responses are ignored."""
     if reply.index <= progress.match_index or progress.state is ProgressState.SNAPSHOT:
         return
     if progress.state is ProgressState.PROBE and reply.index != progress.next_index - 1:
@@ -231,14 +234,14 @@ def _rejected(state: State, progress: Progress, reply: AppendEntriesReply) -> No
     if hint >= snapshot.index and reply.hint_term >= snapshot.term:
         hint = state.log.newest_at_most(hint, reply.hint_term)  # skip whole terms on both sides (trap 32)
     else:
-        hint = min(hint, LogIndex(snapshot.index - 1))  # the logs differ in compacted entries: only a snapshot helps
+        hint = min(hint, LogIndex(snapshot.index - 1))  # the logs diverge in compacted entries, so a snapshot is needed
     progress.probe(LogIndex(hint + 1))
     progress.retries = 0
     progress.retry_at_ms = math.inf
 
 
 def maybe_commit(state: State) -> None:
-    """Commit what a quorum has, if its last entry is of this term (paper 5.4.2)."""
+    """Commit up to the index that a quorum has stored, if that entry is from this term (paper 5.4.2)."""
     progress, replica, persisted = state.progress, state.replica, state.log.persisted
     reached = quorum.agreed_value(
         state.configuration, lambda voter: persisted if voter == replica else progress[voter].match_index
@@ -270,7 +273,7 @@ def on_deadline(state: State, _: Deadline, now_ms: float) -> None:
 
 
 def on_liveness_changed(state: State, _: LivenessChanged, now_ms: float) -> None:
-    """Leader: it may have lost its quorum, or a follower may be back."""
+    """Recheck the quorum and retry overdue followers, since a follower may have failed or returned."""
     if not check_quorum(state, now_ms):
         _stop(state, now_ms)
     elif now_ms >= state.retry_ms:
@@ -287,11 +290,11 @@ def _stop(state: State, now_ms: float) -> None:
 
 
 def check_quorum(state: State, now_ms: float) -> bool:
-    """Whether the leader may go on (CheckQuorum, thesis 6.2).
+    """Whether this replica may remain leader (CheckQuorum, thesis 6.2).
 
-    Not when it has heard no majority for a minimum election timeout: its clients should look for the next leader. Not when a
-    write takes that long: its heartbeats would keep the others waiting for a leader that cannot work (trap 21). An only voter
-    always goes on, because no other replica could replace it.
+    It must step down after a minimum election timeout without contact with a majority, so that clients look for the new leader.
+    It must also step down if a disk write takes that long, because its heartbeats would keep the others waiting for a leader
+    that cannot make progress (trap 21). A sole voter always remains leader, because no other replica could replace it.
     """
     timeout_ms = state.config.election_timeout_ms_min
     if state.voters == (state.replica,):
@@ -312,7 +315,7 @@ def check_quorum(state: State, now_ms: float) -> bool:
 
 
 def _retry(state: State, now_ms: float) -> None:
-    """Send again to followers whose reply is overdue. Those whose nodes do not acknowledge heartbeats get fewer retries."""
+    """Resend to followers whose response is overdue, less often if their nodes do not acknowledge heartbeats."""
     state.retry_ms = math.inf
     for peer, progress in state.progress.items():
         if progress.retry_at_ms <= now_ms:
@@ -332,22 +335,22 @@ def _ask_again(state: State, peer: ReplicaId, progress: Progress, now_ms: float)
     if progress.state is ProgressState.SNAPSHOT:
         state.send_now(peer, SnapshotOffer(state.term, state.log.snapshot))
         if _patience_ms(state, progress) == state.config.election_timeout_ms_min:
-            # The transfer may never have begun, or have ended without a result.
+            # The transfer may never have started, or may have ended without a result.
             state.effects.snapshot_to.append(peer)
         _await_answer(state, progress, now_ms)
     elif progress.state is ProgressState.PROBE or progress.inflight:
-        # An empty probe after the last entry sent: one reply shows how many of them arrived.
+        # Probe after the last entry sent, so that one response shows how many entries arrived.
         progress.probe(progress.next_index)
         _send_probe(state, peer, progress, now_ms)
     else:
         _send_notice(state, peer, progress, now_ms)
 
 
-# Reports of the owner, and other events
+# Reports from the owner, and other events
 
 
 def on_peer_unreachable(state: State, event: PeerUnreachable, now_ms: float) -> None:
-    """Go back to PROBE, after a pause."""
+    """Return the follower to PROBE, and probe it after a delay."""
     progress = state.progress.get(event.peer)
     if progress is not None and progress.state is ProgressState.REPLICATE:
         progress.probe(progress.next_index)
@@ -369,8 +372,11 @@ def _pause(state: State, progress: Progress, now_ms: float, pause_ms: float) -> 
 
 
 def on_vote_request(state: State, sender: ReplicaId, request: RequestVote, now_ms: float) -> None:
-    """A candidate that asks a leader does not know it, or is in a higher term. Send it an AppendEntries: either it becomes a
-    follower, or its reply deposes this leader (trap 19)."""
+    """Handle a vote request as leader, and send the candidate an AppendEntries.
+
+    The candidate either does not know this leader or is in a higher term. It will become a follower, or its response will
+    depose this leader (trap 19).
+    """
     election.on_vote_request(state, sender, request, now_ms)
     progress = state.progress.get(sender)
     if progress is not None:
@@ -380,13 +386,13 @@ def on_vote_request(state: State, sender: ReplicaId, request: RequestVote, now_m
 
 
 def on_compact(state: State, event: Compact, now_ms: float) -> None:
-    """Any role. Keep the entries after a snapshot that is in flight (trap 49), and those that are not durable yet.
+    """Compact the log in any role, keeping entries that follow a snapshot in flight (trap 49) or are not yet durable.
 
-    A replica that got the log from its first entry on does not know the group's first configuration. So its log cannot start
-    before the first configuration entry: a snapshot there would name no voters.
+    A replica that received the log from its first entry does not know the group's initial configuration. It cannot compact
+    before the first configuration entry, because a snapshot at that point would list no voters.
     """
     if event.index > state.last_applied:
-        raise InvalidRequest(f"compaction to {event.index} asked while {state.last_applied} is applied")
+        raise InvalidRequest(f"cannot compact the log to index {event.index}: the applied index is {state.last_applied}")
     index = min(event.index, state.log.persisted)
     for progress in state.progress.values():
         if progress.state is ProgressState.SNAPSHOT:

@@ -1,8 +1,8 @@
-"""The transitions between the four roles (paper 5.1, figure 4; PreVote of thesis 9.6).
+"""The transitions between the four roles (paper 5.1, figure 4; PreVote in thesis 9.6).
 
     FOLLOWER -> PRE_CANDIDATE -> CANDIDATE -> LEADER, and from each of them back to FOLLOWER
 
-Invariant: a leader that steps down refuses its waiting reads and forgets its followers in the same step.
+Invariant: a leader that steps down rejects its pending reads and discards its follower progress in the same step.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ from cluster.raft.state import NOBODY, State
 
 
 def arm_election(state: State, now_ms: float) -> None:
-    """Restart the election timeout with a new random length. A replica that may not campaign needs none, unless it waits to
-    hear a lost leader again, or for votes all the same."""
+    """Restart the election timer with a new random timeout.
+
+    A replica that may not campaign needs no timer, unless it is waiting for a lost leader to return or is already campaigning.
+    """
     if state.may_campaign or state.lost_leader is not None or state.role is not Role.FOLLOWER:
         timeout_ms = state.random.uniform(state.config.election_timeout_ms_min, state.config.election_timeout_ms_max)
         state.deadline_ms = now_ms + timeout_ms
@@ -30,12 +32,12 @@ def arm_election(state: State, now_ms: float) -> None:
 
 
 def become_follower(state: State, term: Term, leader: ReplicaId | None, now_ms: float) -> None:
-    """Become follower in `term`, of `leader` if it is known.
+    """Become a follower in `term`, following `leader` if it is known.
 
-    A follower that only learns of a higher term keeps its election timeout. Otherwise a candidate that cannot win would keep
-    the others from campaigning.
+    A follower that merely learns of a higher term does not restart its election timer. Otherwise a candidate that cannot win
+    would keep the others from campaigning.
     """
-    assert term >= state.term, "terms never fall"
+    assert term >= state.term, "the term must not decrease"
     was = state.role
     if state.leader is not None and term > state.term:
         state.loss = Loss.LATER_TERM
@@ -43,7 +45,7 @@ def become_follower(state: State, term: Term, leader: ReplicaId | None, now_ms: 
         state.loss = Loss.NO_MAJORITY
     if term > state.term:
         if was is not Role.LEADER:
-            state.promised_until_ms = lease.promised_until_ms(state)  # from now on, liveness is asked about the new term only
+            state.promised_until_ms = lease.promised_until_ms(state)  # later liveness queries cover only the new term
         state.save_vote(term, NOBODY)
     if was is Role.LEADER:
         _leave_leadership(state)
@@ -62,8 +64,8 @@ def become_follower(state: State, term: Term, leader: ReplicaId | None, now_ms: 
 
 
 def become_pre_candidate(state: State, now_ms: float) -> None:
-    """Begin a pre-vote. It changes nothing durable."""
-    assert state.role is not Role.LEADER, "who leads has no reason to campaign"
+    """Start a pre-vote, which changes no durable state."""
+    assert state.role is not Role.LEADER, "a leader must not campaign"
     state.role = Role.PRE_CANDIDATE
     if state.leader is not None:
         state.loss = Loss.SILENT
@@ -74,9 +76,9 @@ def become_pre_candidate(state: State, now_ms: float) -> None:
 
 
 def become_candidate(state: State, now_ms: float, *, transfer: bool = False) -> None:
-    """Enter the next term and vote for itself. The vote counts once it is durable (trap 1)."""
-    assert transfer or state.role is Role.PRE_CANDIDATE, "a campaign begins with a pre-vote unless the leader wants it"
-    assert state.role is not Role.LEADER, "who leads has no reason to campaign"
+    """Increment the term and vote for this replica. The vote counts only once it is durable (trap 1)."""
+    assert transfer or state.role is Role.PRE_CANDIDATE, "only a leadership transfer may skip the pre-vote"
+    assert state.role is not Role.LEADER, "a leader must not campaign"
     state.role = Role.CANDIDATE
     if transfer:
         state.loss = Loss.HANDED_OVER
@@ -88,8 +90,8 @@ def become_candidate(state: State, now_ms: float, *, transfer: bool = False) -> 
 
 
 def become_leader(state: State, now_ms: float) -> None:
-    """Lead the term, and append its no-op: entries of earlier terms are committed only with it (paper 5.4.2, 8)."""
-    assert state.role is Role.CANDIDATE, "leaders are elected"
+    """Become leader and append the term's no-op, which also commits the entries of earlier terms (paper 5.4.2, 8)."""
+    assert state.role is Role.CANDIDATE, "only a candidate can become leader"
     state.role = Role.LEADER
     state.leader = state.replica
     state.lost_leader = None

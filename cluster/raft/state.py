@@ -1,14 +1,14 @@
-"""All fields of one replica, and the methods that change what must be durable.
+"""The state of one replica, and the methods that change its durable part.
 
-The handlers (`election`, `follower`, `replication`, `membership`, `transfer`, `reads`) are functions that take a `State`. They
-change durable fields only through `save_vote`, `append`, `adopt`, `truncate_from` and `compact_to`. So one Persist at the end
-of the step has all changes, and no message can leave before it.
+The handlers (`election`, `follower`, `replication`, `membership`, `transfer`, `reads`) are functions over a `State`. They
+change durable fields only through `save_vote`, `append`, `adopt`, `truncate_from` and `compact_to`. One Persist at the end of
+the step therefore contains all changes, and no dependent message can be sent before it.
 
-A node has thousands of idle groups, so empty fields are small: queues are lists, because an empty deque takes 600 bytes and an
-empty list 60, and empty lists and dictionaries are shared (`cluster.empty`).
+A node has thousands of idle groups, so empty fields must be small. Queues are lists, because an empty deque takes 600 bytes and
+an empty list 60, and empty lists and dictionaries are shared (`cluster.empty`).
 
-Invariants: snapshot <= last_applied <= commit_index <= last index. The vote belongs to the term. Fields of leaders are empty in
-other roles.
+Invariants: snapshot <= last_applied <= commit_index <= last index. The vote belongs to the current term. Leader-only fields are
+empty in other roles.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from random import Random
 
 NOTHING_ASKED = Effects()
-"""The effects between two steps, so that those of the last step are freed."""
+"""The placeholder for `State.effects` between steps, which lets the last step's effects be freed."""
 
 NO_TERM = Term(0)
 NOBODY = ReplicaId(0)
@@ -39,35 +39,41 @@ NOBODY = ReplicaId(0)
 
 
 class State:
-    """One replica of one group. Term, vote and log are durable, everything else is volatile.
+    """The mutable state of one Raft replica. The term, vote and log are durable, and everything else is volatile.
 
     All roles:
     configurations: (index, configuration) pairs, oldest first: the one at the start of the log, then each one in the log.
-        first_configured: the index of the entry that made the first of them.
-    configuration: the newest of them, committed or not. voters: its voters, the outgoing ones included. peers: all other
-        members.
-    writes: (sequence, term, last index, begin) of the writes that are not durable yet, oldest first. Truncation lowers the last
-        index of those in flight.
-    deadline_ms: the next deadline, unless the replica sleeps.
+    first_configured: the index of the entry that introduced the first of them.
+    configuration: the latest of them, committed or not.
+    voters: its voters, including outgoing ones.
+    peers: all members except this replica.
+    writes: the (sequence, term, last index, start time) of each write that is not yet durable, oldest first. Truncation lowers
+        their last indexes.
+    deadline_ms: the next deadline, unless the replica is quiesced.
 
     Followers and candidates:
-    leader_listed: whether `leader` is only known from what its node lists. That may have another replica by now, which leads.
-    loss: why the last leader that was known is not followed any more.
-    heard_ms: when the newest message of `leader` came; without leases, sleep forgets it. promised_until_ms: with leases on, no
-        vote for another leader before this time, whatever is known of the leader since.
-    stalled: the owner cannot apply the next committed entry yet.
-    lost_leader, lost_ms, lost_retries: the leader that LeaderLost has ended, when, and how many quick campaigns followed.
-    votes: the votes in the present campaign or pre-vote. Its own vote is in it once the write `self_vote_sequence` is durable.
+    leader_listed: whether `leader` is known only from its node's heartbeats. That node may by now host a different replica,
+        which is the actual leader.
+    loss: the reason why the previous leader was lost.
+    heard_ms: when the last message from `leader` arrived. Without leases, quiescing clears it.
+    promised_until_ms: with leases, the time before which this replica must not vote for another candidate, regardless of what
+        it has since learned about the leader.
+    stalled: whether the owner is unable to apply the next committed entry yet.
+    lost_leader, lost_ms, lost_retries: the leader that was reported lost, the time of the loss, and the fast retries since.
+    votes: the votes in the current election or pre-vote. The replica's own is added once write `self_vote_sequence` is durable.
 
     Leaders:
-    term_start: the index of the no-op. proposals: (last index, bytes) of uncommitted proposals, oldest first.
-    check_quorum_ms: when to check the quorum next. retry_ms: when the first reply is overdue. notice_ms: when the commit index
-        is sent alone, if no entries take it along before.
-    transfer_to, transfer_until_ms, timeout_now_sent: the successor in a leadership transfer, when it is aborted, and whether
-        the successor was told to campaign. timeouts_sent: each replica that was told so in this term, with the last index then.
-    retiring: the leader has no vote any more, and steps down after the transfer.
-    reads_waiting: (context, index, time) of unconfirmed reads, in order. reads_acked: for each voter, when the newest round was
-        sent that it has acknowledged.
+    term_start: the index of the term's no-op.
+    proposals: the (last index, bytes) of each uncommitted proposal, oldest first.
+    check_quorum_ms: when to run CheckQuorum next.
+    retry_ms: when the earliest outstanding response becomes overdue.
+    notice_ms: when to send a commit notice, unless new entries carry the commit index first.
+    transfer_to, transfer_until_ms, timeout_now_sent: the target of a leadership transfer, its deadline, and whether TimeoutNow
+        has been sent.
+    timeouts_sent: each replica that was sent TimeoutNow in this term, with the last index at that time.
+    retiring: whether the leader is no longer a voter, and will step down after the transfer.
+    reads_waiting: the (context, index, time) of each unconfirmed read, in order.
+    reads_acked: for each voter, the send time of the latest round that it acknowledged.
     """
 
     __slots__ = (
@@ -146,7 +152,7 @@ class State:
         self.voted_for: ReplicaId = hard_state.vote
         self.log = Log(log)
         if applied > self.log.last_index:
-            raise LogLost(f"the log ends at {self.log.last_index} but {applied} was applied here: entries were lost")
+            raise LogLost(f"log entries were lost: the log ends at {self.log.last_index}, but the applied index is {applied}")
         if self.log.last_term > self.term:
             raise StorageDamaged(f"the log has entries of term {self.log.last_term} but the durable term is {self.term}")
         self.last_applied: LogIndex = max(applied, self.log.snapshot.index)
@@ -174,8 +180,7 @@ class State:
 
         self.sequence = 0
         self.writes: list[tuple[int, Term, LogIndex, float]] = NO_ITEMS
-        # The stored indexes may go beyond a log that a snapshot replaced. Store them again before new entries get these
-        # indexes.
+        # The stored indexes may point beyond a log that a snapshot replaced. Rewrite them before new entries reuse them.
         self.unsaved_hard_state = any(index > self.log.last_index for index in hard_state.configured)
         if entered > self.term:
             self.save_vote(entered, NOBODY)
@@ -202,9 +207,11 @@ class State:
 
     @property
     def may_campaign(self) -> bool:
-        """Whether this replica may start an election: it is a voter, perhaps an outgoing one (trap 23), or the entry that took
-        its vote is not known to be committed. In the latter case it does not count its own vote, but it may be the only replica
-        with a log that the others vote for (thesis 4.2.2)."""
+        """Whether this replica may start an election.
+
+        It may if it is a voter, even an outgoing one (trap 23), or if the entry that demoted it is not known to be committed.
+        In the latter case it does not count its own vote, but its log may be the only one that can win (thesis 4.2.2).
+        """
         if self.replica in self.voters:
             return True
         for index, configuration in reversed(self.configurations):
@@ -216,12 +223,11 @@ class State:
 
     @property
     def configured(self) -> LogIndex:
-        """The index of the newest configuration entry in the log; 0 if there is none."""
+        """The index of the latest configuration entry in the log, or 0 if there is none."""
         return self.configurations[-1][0] if len(self.configurations) > 1 else LogIndex(0)
 
     def configured_at(self, index: LogIndex) -> LogIndex:
-        """The index of the entry that made the configuration at `index`, even if it was compacted; 0 for the group's first
-        one."""
+        """Return the index of the configuration entry in effect at `index`, even if compacted; 0 for the initial one."""
         for place in range(len(self.configurations) - 1, 0, -1):
             at = self.configurations[place][0]
             if at <= index:
@@ -230,43 +236,45 @@ class State:
 
     @property
     def hard_state(self) -> HardState:
-        """The term and the vote, with the indexes of configurations, as they are stored."""
+        """The term, the vote and the indexes of configuration entries, in their stored form."""
         return HardState(self.term, self.voted_for, tuple([index for index, _ in self.configurations[1:]]))
 
     def oldest_write_ms(self, now_ms: float) -> float:
-        """When the oldest unfinished write began; now if there is none."""
+        """Return when the oldest outstanding write started, or `now_ms` if there is none."""
         return self.writes[0][3] if self.writes else now_ms
 
     def disk_hangs(self, now_ms: float) -> bool:
-        """Whether a write has taken a minimum election timeout already (trap 21)."""
+        """Whether a write has been outstanding for a minimum election timeout (trap 21)."""
         return now_ms - self.oldest_write_ms(now_ms) >= self.config.election_timeout_ms_min
 
     def configuration_at(self, index: LogIndex) -> Configuration:
-        """The configuration at entry `index`. Snapshots need it (trap 47)."""
-        assert self.log.snapshot.index <= index <= self.log.last_index, "only what the log holds is known"
+        """Return the configuration in effect at `index`, which snapshots need (trap 47)."""
+        assert self.log.snapshot.index <= index <= self.log.last_index, "the index must be within the log"
         return next(configuration for at, configuration in reversed(self.configurations) if at <= index)
 
     def adopt(self, index: LogIndex, configuration: Configuration) -> None:
-        """Use the configuration in entry `index` from now on, committed or not (thesis 4.1)."""
+        """Switch to the configuration in entry `index`, whether or not it is committed (thesis 4.1)."""
         self.configurations.append((index, configuration))
         self.unsaved_hard_state = True
         self._configure()
 
     def _configure(self) -> None:
         self.configuration = self.configurations[-1][1]
-        assert not set(self.configuration.voters) & set(self.configuration.learners), "a replica is either voter or learner"
+        assert not set(self.configuration.voters) & set(self.configuration.learners), "voters and learners must be disjoint"
         self.voters = voters_of(self.configuration)
         self.peers = others_of(self.configuration, self.replica)
 
     def _configurations_in_log(self, configured: tuple[LogIndex, ...]) -> list[tuple[LogIndex, Configuration]]:
-        """The configurations in the stored log (trap 42). Raises StorageDamaged when one of these entries is none."""
+        """Read the configurations from the stored log (trap 42). Raises StorageDamaged if a listed entry is not a
+        configuration.
+        """
         found: list[tuple[LogIndex, Configuration]] = []
         for index in configured:
             if self.log.snapshot.index < index <= self.log.last_index:
                 try:
                     found.append((index, decode(self.log.slice(index, index, 0)[0][0].payloads[0])))
                 except InvalidRequest as error:
-                    raise StorageDamaged(f"entry {index} should be a configuration: {error.message}") from error
+                    raise StorageDamaged(f"entry {index} is not a valid configuration: {error.message}") from error
         return found
 
     def send_now(self, peer: ReplicaId, message: Message) -> None:
@@ -276,46 +284,46 @@ class State:
         self.effects.send_after_persist.append((peer, message))
 
     def save_vote(self, term: Term, vote: ReplicaId) -> None:
-        """Change the term and the vote, durably. Only a higher term clears a vote (trap 3)."""
-        assert term > self.term or (term == self.term and self.voted_for in (NOBODY, vote)), "a vote is given once in a term"
+        """Set the term and the vote, and mark them for persistence. Only a higher term clears a vote (trap 3)."""
+        assert term > self.term or (term == self.term and self.voted_for in (NOBODY, vote)), "at most one vote per term"
         self.term = term
         self.voted_for = vote
         self.unsaved_hard_state = True
 
     def append(self, run: Run, size: int) -> None:
-        """Append a run of `size` bytes, durably."""
-        assert run.term <= self.term, "the term is durable no later than its entries (trap 4)"
+        """Append a run of `size` bytes, and mark it for persistence."""
+        assert run.term <= self.term, "a term must be durable no later than its entries (trap 4)"
         self.log.append(run, size)
         if not self.unsaved_runs:
             self.unsaved_runs = []
         self.unsaved_runs.append(run)
 
     def truncate_from(self, index: LogIndex) -> None:
-        """Delete all entries from `index` on, because the leader has others. Raises StorageDamaged if one is committed."""
+        """Delete the entries from `index` on, which conflict with the leader's. Raises StorageDamaged if any is committed."""
         if index <= self.commit_index:
             raise StorageDamaged(
-                f"the leader of term {self.term} contradicts entry {index}, committed up to {self.commit_index}"
+                f"the leader of term {self.term} conflicts with entry {index} (commit index {self.commit_index})"
             )
         assert not self.unsaved_runs, "a step truncates before it appends"
         assert self.unsaved_truncate is None, "a step truncates once"
         self.log.truncate_from(index)
         self.unsaved_truncate = index
         if self.configured >= index:
-            # A configuration counts only as long as its entry is in the log (thesis 4.1, trap 42).
+            # A configuration is in effect only while its entry is in the log (thesis 4.1, trap 42).
             while self.configured >= index:
                 self.configurations.pop()
             self.unsaved_hard_state = True
             self._configure()
-        # When a write in flight completes, it says nothing about the entries that replace the deleted ones (trap 6).
+        # Completion of a write in flight must not count for the entries that replace the deleted ones (trap 6).
         below = LogIndex(index - 1)
         self.writes = [(sequence, term, min(last, below), at) for sequence, term, last, at in self.writes]
 
     def snapshot_at(self, index: LogIndex) -> SnapshotMeta:
-        """The description of a snapshot up to this entry of the log (trap 47)."""
+        """Return the metadata for a snapshot that ends at this log index (trap 47)."""
         return SnapshotMeta(index, self.log.term_of(index), self.configuration_at(index), self.configured_at(index))
 
     def compact_to(self, index: LogIndex) -> None:
-        """Start the log after `index`."""
+        """Compact the log up to and including `index`."""
         meta = self.snapshot_at(index)
         self.first_configured = meta.configured
         self.configurations = [(index, meta.configuration), *[pair for pair in self.configurations[1:] if pair[0] > index]]
@@ -323,7 +331,7 @@ class State:
         self.unsaved_snapshot = meta
 
     def reset_to(self, meta: SnapshotMeta) -> None:
-        """Replace the log, the configuration and the applied index by those of a snapshot."""
+        """Reset the log, the configuration and the applied index to a snapshot."""
         self.log.reset_to(meta)
         self.unsaved_hard_state |= self.configured > 0
         self.configurations = [(meta.index, meta.configuration)]
@@ -335,43 +343,45 @@ class State:
         self.writes = [(sequence, term, LogIndex(0), at) for sequence, term, _, at in self.writes]
 
     def commit_to(self, index: LogIndex) -> None:
-        """Raise the commit index; it never falls."""
+        """Advance the commit index, which never decreases."""
         if index > self.commit_index:
-            assert index <= self.log.last_index, "only entries that are here can be committed"
+            assert index <= self.log.last_index, "the commit index must be within the log"
             self.commit_index = index
             self.effects.committed = index
 
     def invariants(self) -> None:
         """Assert the invariants that are cheap to check. `Raft.step` does so after each step."""
-        assert self.log.snapshot.index <= self.last_applied <= self.commit_index <= self.log.last_index, "snapshot to last rise"
-        assert self.log.last_term <= self.term, "no entry is of a later term than the replica's"
-        assert (self.role is Role.LEADER) == (self.leader == self.replica), "a leader knows itself as leader"
+        assert self.log.snapshot.index <= self.last_applied <= self.commit_index <= self.log.last_index, "indexes out of order"
+        assert self.log.last_term <= self.term, "no entry may have a term above the current term"
+        assert (self.role is Role.LEADER) == (self.leader == self.replica), "the role and the known leader must agree"
         if self.asleep:
-            assert self.role in (Role.FOLLOWER, Role.LEADER), "candidates wait for votes"
-            assert not self.writes, "a sleeper waits for no disk"
-            assert not self.proposals, "a sleeper waits for no acknowledgement"
-            assert not self.reads_waiting, "a sleeper owes no answer"
-            assert self.leader is None or self.last_applied == self.log.last_index, "a sleeper has nothing to do"
+            assert self.role in (Role.FOLLOWER, Role.LEADER), "a candidate must not quiesce"
+            assert not self.writes, "a quiesced replica must have no pending writes"
+            assert not self.proposals, "a quiesced replica must have no pending proposals"
+            assert not self.reads_waiting, "a quiesced replica must have no pending reads"
+            assert self.leader is None or self.last_applied == self.log.last_index, (
+                "a quiesced replica must have applied its log"
+            )
         if self.role is Role.LEADER:
             assert self.term_start <= self.log.last_index, "a leader has its no-op"
             assert self.voted_for == self.replica, "a leader voted for itself"
         else:
             assert not self.progress, "only leaders have followers"
-            assert not self.reads_waiting, "only leaders owe reads"
+            assert not self.reads_waiting, "only leaders have pending reads"
             assert not self.proposals, "only leaders propose"
-            assert self.transfer_to is None, "only leaders hand over"
-            assert not self.timeouts_sent, "only leaders tell others to campaign"
+            assert self.transfer_to is None, "only leaders transfer leadership"
+            assert not self.timeouts_sent, "only leaders send TimeoutNow"
 
     def invariants_all(self) -> None:
-        """Assert all invariants, also the expensive ones."""
+        """Assert all invariants, including the expensive ones."""
         self.invariants()
         self.log.invariants()
         indexes = [index for index, _ in self.configurations]
-        assert indexes == sorted(set(indexes)), "configurations rise"
+        assert indexes == sorted(set(indexes)), "configuration indexes must increase"
         assert self.log.snapshot.index <= indexes[-1] <= self.log.last_index, "the newest configuration is in the log"
-        assert self.role is not Role.LEADER or set(self.progress) == set(self.peers), "a leader follows all other members"
-        assert self.uncommitted_bytes == sum(size for _, size in self.proposals), "uncommitted bytes are those of proposals"
+        assert self.role is not Role.LEADER or set(self.progress) == set(self.peers), "a leader must track every peer"
+        assert self.uncommitted_bytes == sum(size for _, size in self.proposals), "uncommitted_bytes must match the proposals"
         for progress in self.progress.values():
             progress.invariants()
-            assert progress.match_index <= self.log.last_index, "nobody matches more than there is"
+            assert progress.match_index <= self.log.last_index, "match_index must be within the log"
             assert progress.next_index <= self.log.last_index + 1, "nothing beyond the log was sent"

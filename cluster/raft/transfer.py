@@ -1,13 +1,13 @@
-"""Leadership transfer, for maintenance and balance. It takes about one round trip (thesis 3.10).
+"""Leadership transfer, used for maintenance and rebalancing. It takes about one round trip (thesis 3.10).
 
-The leader refuses new proposals, sends its successor all entries, and then tells it to campaign at once (TimeoutNow). Voters
-grant this campaign although they hear a leader, because the leader has asked for it (thesis 4.2.3).
+The leader rejects new proposals, brings the target up to date, and sends it TimeoutNow so that it campaigns immediately. Voters
+ignore leader stickiness for this campaign, because the leader requested it (thesis 4.2.3).
 
-Invariants: a leader accepts no proposals during a transfer, and aborts it after a minimum election timeout. So a successor that
-cannot catch up blocks the group no longer than that (trap 40). A TimeoutNow cannot be taken back. `may_still_campaign` is true
-until its receiver has newer entries, which make the message invalid (trap 38).
+Invariants: a leader accepts no proposals during a transfer, and aborts the transfer after a minimum election timeout, so a
+target that cannot catch up blocks the group no longer than that (trap 40). A TimeoutNow cannot be revoked: `may_still_campaign`
+is true until the receiver has newer entries, which invalidate the message (trap 38).
 
-A successor that could not serve yet declines, with the refusal of a vote. Earlier releases ignore that, and abort in the end.
+A target that cannot serve yet declines by sending a vote rejection. Earlier releases ignore it and abort on the timeout.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.raft.state import State
 
 
 def on_transfer(state: State, event: Transfer, now_ms: float) -> None:
-    """Leader. During a transfer, the same successor changes nothing and another one is refused."""
+    """Start a transfer as leader. If one is in progress, ignore a request for the same target and reject any other."""
     if state.transfer_to == event.to:
         return
     if state.transfer_to is not None:
@@ -31,21 +31,21 @@ def on_transfer(state: State, event: Transfer, now_ms: float) -> None:
     elif event.to == state.replica or event.to not in state.configuration.voters:
         state.effects.refusal = InvalidRequest(f"replica {event.to} is not another voter of this group")
     elif not _is_there(state, event.to, now_ms):
-        state.effects.refusal = Unavailable(f"the node of replica {event.to} is not heard", retry_after_ms=1000)
+        state.effects.refusal = Unavailable(f"the node of replica {event.to} is unreachable", retry_after_ms=1000)
     elif _needs_snapshot(state, event.to):
-        state.effects.refusal = Unavailable(f"replica {event.to} needs a snapshot first", retry_after_ms=1000)
+        state.effects.refusal = Unavailable(f"replica {event.to} needs a snapshot before it can lead", retry_after_ms=1000)
     else:
         begin(state, event.to, now_ms)
 
 
 def _is_there(state: State, voter: ReplicaId, now_ms: float) -> bool:
-    """Whether its node is heard, or it has just answered. A dead successor would hold up proposals for an election timeout."""
+    """Whether the voter's node is alive or it just responded. A dead target would block proposals for an election timeout."""
     answered = now_ms - state.progress[voter].heard_ms < state.config.resend_timeout_ms
     return answered or now_ms - state.liveness.heard_ms(voter) < state.config.election_timeout_ms_min
 
 
 def _needs_snapshot(state: State, voter: ReplicaId) -> bool:
-    """Whether its next entry was compacted. That also holds in the pause after a snapshot has failed."""
+    """Whether the voter's next entry was compacted. This is also true during the delay after a failed snapshot."""
     return state.progress[voter].next_index <= state.log.snapshot.index
 
 
@@ -53,18 +53,22 @@ def begin(state: State, to: ReplicaId, now_ms: float) -> None:
     state.transfer_to = to
     state.transfer_until_ms = now_ms + state.config.election_timeout_ms_min
     state.timeout_now_sent = False
-    state.progress[to].probe_sent = False  # after a long silence, the next probe would come when the transfer is over
+    state.progress[to].probe_sent = False  # after a long backoff, the next probe would be too late for the transfer
 
 
 def transferring(state: State) -> Transferring:
-    """The refusal of proposals during a transfer."""
+    """Build the error with which proposals are rejected during a transfer."""
     successor = "" if state.transfer_to is None else state.transfer_to
-    return Transferring("leadership is being handed over", retry_after_ms=state.config.overloaded_retry_ms, successor=successor)
+    return Transferring(
+        "a leadership transfer is in progress", retry_after_ms=state.config.overloaded_retry_ms, successor=successor
+    )
 
 
 def tell_successor(state: State) -> None:
-    """Leader, at the end of each step: send TimeoutNow once the successor has the whole log durably. Proposals do not wait for
-    one that needs a snapshot."""
+    """After each leader step, send TimeoutNow if the target has durably stored the whole log.
+
+    If the target needs a snapshot, abort the transfer so that proposals are not blocked.
+    """
     to = state.transfer_to
     if to is None or state.timeout_now_sent:
         return
@@ -80,8 +84,10 @@ def tell_successor(state: State) -> None:
 
 
 def best_successor(state: State) -> ReplicaId | None:
-    """Leader: the other voter with most of the log. Of several, the one heard last, because a dead one may have the whole log
-    too. None if there is no other voter."""
+    """Return the other voter with the highest match index, or None if there is no other voter.
+
+    Ties go to the voter with the most recent contact, because a dead voter may also have the whole log.
+    """
 
     def rank(voter: ReplicaId) -> tuple[LogIndex, float]:
         progress = state.progress[voter]
@@ -91,15 +97,14 @@ def best_successor(state: State) -> ReplicaId | None:
 
 
 def call_successor(state: State) -> None:
-    """Leader that steps down because its disk hangs: its network works, so it can still tell a successor with the whole log to
-    campaign at once (trap 21)."""
+    """Ask an up-to-date voter to campaign immediately, before the leader steps down because of a stalled disk (trap 21)."""
     last, to = state.log.last_index, best_successor(state)
     if to is not None and state.progress[to].match_index == last:
         state.send_now(to, TimeoutNow(state.term, last))
 
 
 def abort_if_due(state: State, now_ms: float) -> None:
-    """Leader: abort a transfer that did not succeed within a minimum election timeout (trap 40)."""
+    """Abort a transfer that has not succeeded within a minimum election timeout (trap 40)."""
     if now_ms >= state.transfer_until_ms:
         _abort(state)
 
@@ -110,13 +115,15 @@ def _abort(state: State) -> None:
 
 
 def may_still_campaign(state: State) -> bool:
-    """Leader: whether a replica may still campaign because of a TimeoutNow of this term that arrives late."""
+    """Whether a delayed TimeoutNow from this term could still cause a replica to campaign."""
     return any(to not in state.progress or state.progress[to].match_index <= last for to, last in state.timeouts_sent.items())
 
 
 def on_timeout_now(state: State, sender: ReplicaId, message: TimeoutNow, now_ms: float) -> None:
-    """Follower or pre-candidate, message of this term. An outdated one gets no reply; the sender aborts the transfer by
-    itself."""
+    """Handle a TimeoutNow of the current term as follower or pre-candidate.
+
+    A stale one is ignored, and the transfer times out.
+    """
     if election.is_behind(state):
         state.send_now(sender, RequestVoteReply(state.term, granted=False, pre=False))
     elif state.may_campaign and message.last_index == state.log.last_index and state.leader in (sender, None):
@@ -124,7 +131,9 @@ def on_timeout_now(state: State, sender: ReplicaId, message: TimeoutNow, now_ms:
 
 
 def on_vote_reply(state: State, sender: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
-    """Leader. If its successor declines, it goes on after a pause, so that nobody is asked without end."""
+    """Handle a vote response as leader. If the target declines a transfer, abort it after a delay to prevent a tight retry
+    loop.
+    """
     if sender == state.transfer_to and state.timeout_now_sent and reply.term == state.term and not (reply.granted or reply.pre):
         state.transfer_until_ms = min(state.transfer_until_ms, now_ms + state.config.stagger_ms)
     else:

@@ -125,14 +125,14 @@ def test_every_change_that_can_follow_another_overlaps_with_it() -> None:
 @pytest.mark.parametrize(
     ("voters", "learners", "why"),
     [
-        ([1, 2, 3, 4], [], "starts as a learner"),
+        ([1, 2, 3, 4], [], "start as a learner"),
         ([1, 2], [], "demote it"),
-        ([], [1, 2, 3], "needs voters"),
-        ([1, 2, 3], [3], "either a voter or a learner"),
+        ([], [1, 2, 3], "at least one voter"),
+        ([1, 2, 3], [3], "both a voter and a learner"),
         ([2, 1, 3], [], "sorted"),
         ([1, 1, 2, 3], [], "sorted"),
         ([1, 2, 3], [], "already"),
-        ([0, 1, 2, 3], [], "used before"),
+        ([0, 1, 2, 3], [], "cannot reuse"),
         ([1, 2, 3], list(range(4, 4 + MEMBERS_MAX)), "at most"),
     ],
 )
@@ -165,7 +165,7 @@ def test_id_of_a_removed_replica_is_never_used_again() -> None:
     now = next_configuration(configuration([1, 2, 3]), ids(1, 2, 3), ids(9))
     now = next_configuration(now, ids(1, 2, 3), ())
     for number in (4, 9):
-        with pytest.raises(InvalidRequest, match="used before"):
+        with pytest.raises(InvalidRequest, match="cannot reuse"):
             next_configuration(now, ids(1, 2, 3), ids(number))
     assert next_configuration(now, ids(1, 2, 3), ids(10)).learners == ids(10)
 

@@ -325,5 +325,5 @@ def test_a_leader_that_its_node_lists_may_be_another_replica_than_this_one_knows
     assert solo.core.leader == 2
     solo.receive(5, append(4, (1, 1)))
     assert solo.core.leader == 5
-    with pytest.raises(StorageDamaged, match="both lead"):
+    with pytest.raises(StorageDamaged, match="both claim"):
         solo.receive(2, append(4, (1, 1)))

@@ -249,7 +249,7 @@ def test_append_that_begins_inside_the_snapshot_is_taken_from_behind_it() -> Non
 def test_append_that_contradicts_the_snapshots_last_entry_is_reported_as_damage() -> None:
     """Trap 25: what a snapshot covers is committed. Its last term is the only one that is still known."""
     solo = Solo(term=3, snapshot=(4, 2), log=[2], applied=4)
-    with pytest.raises(StorageDamaged, match="entry 4 of term 1"):
+    with pytest.raises(StorageDamaged, match="entry 4 with term 1"):
         solo.receive(2, append(3, (2, 1), run(3, 1, b"a", b"b", b"c")))
 
 
