@@ -1,7 +1,7 @@
-"""Dissemination: opinions and notes ("news") are added to every packet until they have been sent often enough.
+"""Dissemination: updates (`news` in identifiers) are piggybacked on every packet until they reach their transmit limit.
 
-Each class of news has a reserved share of every packet. Otherwise, with a thousand nodes, news of membership would fill all
-packets, and the hints for routers would never be sent. Other classes may use what is left of a share.
+Each class of update has a reserved share of every packet. Otherwise, in a cluster of a thousand nodes, membership updates would
+fill all packets and starve the routing hints. Other classes may use the unused part of a share.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from cluster.ids import NodeId
 
 
 class NewsClass(enum.IntEnum):
-    """What news is about."""
+    """The class of a gossip update, which determines its reserved share of a packet."""
 
     MEMBERSHIP = 0
     HINTS = 1
@@ -23,14 +23,13 @@ class NewsClass(enum.IntEnum):
 
 
 RESERVED_BYTES: Final = {NewsClass.MEMBERSHIP: 640, NewsClass.HINTS: 368, NewsClass.LOAD: 160}
-"""The share of each class in a datagram. The largest news of a class fits its share, and all shares fit a packet with a
-ping."""
+"""The reserved bytes per class in a datagram. The largest update of a class fits its share, and all shares fit with a ping."""
 MISSES_MAX: Final = 8
-"""How many news that do not fit are skipped in search of smaller ones, for one packet."""
+"""How many updates that do not fit are skipped in search of smaller ones when filling a packet."""
 
 
 class _Queue:
-    """News of one class, at most one for each member. Tier n has those that were sent n times, the newest last."""
+    """The pending gossip updates of one class, at most one per member. Tier n holds those sent n times, newest last."""
 
     __slots__ = ("_tiers", "tier_of")
 
@@ -52,8 +51,7 @@ class _Queue:
             del self._tiers[tier][node]
 
     def take(self, room: int, count_max: int, transmits_max: int, taken: dict[NodeId, bytes]) -> int:
-        """Add to `taken` what fits: the least often sent first, then the newest, one for each member. Returns the bytes
-        added."""
+        """Add the updates that fit to `taken`, least often sent first and then newest first. Returns the bytes added."""
         added, misses = 0, 0
         chosen: list[tuple[NodeId, int]] = []
         for tier, news in enumerate(self._tiers):
@@ -82,10 +80,12 @@ class _Queue:
 
 
 class BroadcastQueue:
-    """News that is still to be sent. A later one about the same member and of the same class replaces the earlier.
+    """The queue of gossip updates to piggyback on outgoing packets.
 
-    Invariants: its size is limited by the number of members. News is sent at most `transmits_max` times, and is never larger
-    than the share of its class.
+    A new update replaces a queued one of the same class about the same member.
+
+    Invariants: each class holds at most one update per member. An update is sent at most `transmits_max` times, and never
+    exceeds the share of its class.
     """
 
     __slots__ = ("_queues", "_subjects")
@@ -93,7 +93,10 @@ class BroadcastQueue:
     def __init__(self) -> None:
         self._queues = {news_class: _Queue() for news_class in NewsClass}
         self._subjects = [queue.tier_of for queue in self._queues.values()]
-        """The members with news of each class. Every packet asks whether there are any, and mostly there are none."""
+        """The members with queued updates, per class.
+
+        This speeds up the check for an empty queue, which runs for every packet.
+        """
 
     def __len__(self) -> int:
         return sum(map(len, self._subjects))
@@ -102,12 +105,12 @@ class BroadcastQueue:
         return len(self._queues[news_class])
 
     def put(self, news: Opinion | Note) -> None:
-        """Queue news. Raises TooLarge if it is larger than the share of its class."""
+        """Queue an update. Raises TooLarge if it exceeds the share of its class."""
         news_class = _class_of(news)
         encoded = encode_message(news)
         if len(encoded) > RESERVED_BYTES[news_class]:
             raise TooLarge(
-                f"news of class {news_class.name} has at most {RESERVED_BYTES[news_class]} bytes, not {len(encoded)}"
+                f"a {news_class.name} gossip update must be at most {RESERVED_BYTES[news_class]} bytes, not {len(encoded)}"
             )
         self._queues[news_class].put(news.node, encoded)
 
@@ -116,14 +119,16 @@ class BroadcastQueue:
             queue.drop(node)
 
     def take(self, bytes_max: int, transmits_max: int, without: NodeId | None = None) -> list[bytes]:
-        """Encoded news for one packet: first each class within its share, then whatever else fits in `bytes_max`.
+        """Return encoded updates for one packet: first each class within its share, then whatever else fits in `bytes_max`.
 
-        The newest comes first, because old news is often outdated; with a backlog in order of arrival, members would flap.
-        without: a member whose state is in the packet already.
+        The newest updates come first, because old ones are often stale, and sending a backlog in arrival order makes members
+        flap.
+
+        without: a member whose state is already in the packet.
         """
         if not any(self._subjects):
             return []
-        count_max = MESSAGES_MAX - 2  # a packet carries up to two messages of its own beside the news
+        count_max = MESSAGES_MAX - 2  # a packet carries up to two messages of its own in addition to the updates
         taken: list[bytes] = []
         chosen: dict[NewsClass, dict[NodeId, bytes]] = {news_class: {} for news_class in NewsClass}
         if without is not None:

@@ -1,4 +1,4 @@
-"""The settings of gossip, and the values that follow from the size of the cluster."""
+"""Gossip settings, and the values derived from the cluster size."""
 
 from __future__ import annotations
 
@@ -9,39 +9,41 @@ from typing import Final
 from cluster.errors import ConfigurationInvalid
 
 MEMBERS_MAX: Final = 16_384
-"""How many members a node remembers, dead ones included. A further one replaces the longest dead, or is refused."""
+"""The capacity of the member table, including dead members. When it is full, a new member evicts the one that has been dead the
+longest, or is rejected.
+"""
 REMOVED_MAX: Final = 65_536
-"""How many removed node ids are remembered and refused. Beyond it the oldest are forgotten."""
+"""The maximum number of removed node IDs that stay fenced. Beyond it, the oldest are forgotten."""
 PACKET_BYTES_MAX: Final = 1400
-"""A datagram fits an Ethernet frame. In fragments, the loss of one would lose all."""
+"""Keeps a datagram within one Ethernet frame. If it were fragmented, losing one fragment would lose the whole datagram."""
 SMALL_MEMBERS_MAX: Final = 5
-"""Up to this size every member is probed in every period, and two accusers must agree before a member counts as dead."""
+"""Up to this size a cluster is small: every member is probed in every period, and a death requires two accusers."""
 SMALL_MEMBERS_LEAVE: Final = 8
-"""From this size on a cluster is not small any more. Between the two sizes nothing changes, so that one flapping member does
-not switch the mode of all nodes again and again."""
+"""The size at which a cluster stops being small. The hysteresis keeps one flapping member from repeatedly switching the mode of
+all nodes.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class GossipConfig:
-    """The times and limits of gossip. The defaults suit one data centre.
+    """The timing parameters and limits of gossip. The defaults suit a single data center.
 
-    probe_interval_ms: the protocol period of SWIM. All detection times are multiples of it.
-    probe_interval_ms_heard: the time between probes of a member that the data path hears all the time. It applies only while
-        nobody suspects the member and this node is healthy.
-    probe_timeout_ms: how long a direct ping waits for its ack. At most half of the period, because the indirect pings need the
-        rest.
-    indirect_probes: how many helpers are asked to ping (k in the paper).
-    suspicion_multiplier, suspicion_multiplier_max: the shortest suspicion lasts multiplier * max(1, log10 n) periods. With a
-        single accuser it lasts `suspicion_multiplier_max` times as long. The default is two seconds in a small cluster, so a
-        process that stood still for that long can still refute.
-    confirmations: how many more accusers reduce a suspicion to the shortest time.
-    gossip_interval_ms, gossip_fanout: how often news is sent without a probe, and to how many members.
-    transmit_multiplier: each node sends news multiplier * ceil(log10(n + 1)) times; more often in small clusters.
-    sync_interval_ms: the time between comparisons with a random member; longer above 32 members.
-    reconnect_interval_ms, reconnect_interval_ms_max: the time between attempts to reach a dead member or a missing seed, so
-        that partitions heal without an operator. It doubles from the first value to the second.
-    accusation_interval_ms: a sender that counts as dead is told so at most once in this time.
-    dead_retention_ms: how long dead members are remembered and tried again. Other nodes are told of them for half of it.
+    probe_interval_ms: SWIM's protocol period. All detection times are multiples of it.
+    probe_interval_ms_heard: the probe interval for a member with continuous data path contact. It applies only while the member
+        is not suspected and this node is healthy.
+    probe_timeout_ms: the ack timeout of a direct ping. At most half the period, because indirect pings need the rest.
+    indirect_probes: the number of helpers that are asked to ping (k in the paper).
+    suspicion_multiplier, suspicion_multiplier_max: the minimum suspicion timeout is multiplier * max(1, log10 n) periods, and
+        `suspicion_multiplier_max` times that with a single accuser. The default minimum is two seconds in a small cluster, so a
+        process that pauses for that long can still refute.
+    confirmations: the number of additional accusers that reduce the suspicion timeout to its minimum.
+    gossip_interval_ms, gossip_fanout: how often updates are sent independently of probes, and to how many members.
+    transmit_multiplier: each node sends an update multiplier * ceil(log10(n + 1)) times, or more in small clusters.
+    sync_interval_ms: the interval of anti-entropy with a random member. It grows above 32 members.
+    reconnect_interval_ms, reconnect_interval_ms_max: the backoff between attempts to reach a dead member or a missing seed, so
+        that partitions heal without an operator. It starts at a fraction of the first value and doubles up to the second.
+    accusation_interval_ms: the minimum interval between notifications to a sender that is considered dead.
+    dead_retention_ms: how long dead members are remembered and retried. They are shared with other nodes for half that time.
     """
 
     probe_interval_ms: int = 400
@@ -61,17 +63,17 @@ class GossipConfig:
     dead_retention_ms: int = 24 * 3600 * 1000
 
     def __post_init__(self) -> None:
-        """Raises ConfigurationInvalid."""
+        """Raise ConfigurationInvalid if a value is out of range."""
         for name in self.__slots__:
             if getattr(self, name) < (0 if name in {"indirect_probes", "confirmations"} else 1):
-                raise ConfigurationInvalid(f"gossip.{name} must be positive, is {getattr(self, name)}")
+                raise ConfigurationInvalid(f"gossip.{name} must be positive, not {getattr(self, name)}")
         if self.probe_timeout_ms * 2 > self.probe_interval_ms:
             raise ConfigurationInvalid("gossip.probe_timeout_ms must be at most half of gossip.probe_interval_ms")
 
     def probe_timeout_at_rtt_ms(self, rtt_high_ms: float | None) -> int:
-        """How long to wait for the ack of a member whose round trips rarely exceed `rtt_high_ms`; None if it is unknown.
+        """Return the ack timeout for a member whose round-trip time rarely exceeds `rtt_high_ms` (None if unknown).
 
-        Distant members get more time, up to half of the period. Near ones get less, at least half of the usual timeout.
+        The timeout is clamped between half the default timeout, for nearby members, and half the period, for distant ones.
         """
         if rtt_high_ms is None:
             return self.probe_timeout_ms
@@ -79,13 +81,12 @@ class GossipConfig:
 
     @staticmethod
     def helper_timeout_ms(interval_ms: int, timeout_ms: int, rtt_high_ms: float) -> int:
-        """How long a helper may wait for an ack, so that its nack arrives before the period ends (docs/internals/gossip.md,
-        1)."""
+        """Return a helper's ack timeout, such that its nack arrives within the period (docs/internals/gossip.md, trap 1)."""
         return max(1, int(min(0.8 * timeout_ms, interval_ms - timeout_ms - 2 * rtt_high_ms)))
 
     @property
     def early_ms(self) -> int:
-        """How much earlier a probe period may begin if the process is awake anyway."""
+        """How early a protocol period may start if the process is already awake."""
         return self.probe_interval_ms // 5
 
     def suspicion_min_ms(self, members: int) -> int:
@@ -96,7 +97,7 @@ class GossipConfig:
         return self.suspicion_min_ms(members) * self.suspicion_multiplier_max
 
     def confirmations_expected(self, members: int) -> int:
-        """How many confirmations are possible. None below four members, because at most one other could confirm."""
+        """Return how many confirmations to expect: 0 below four members, where at most one other node could confirm."""
         return min(self.confirmations, members - 2) if members >= 4 else 0
 
     def transmits_max(self, members: int) -> int:
@@ -108,7 +109,7 @@ class GossipConfig:
 
 
 class Profile:
-    """Whether the cluster counts as small, with hysteresis."""
+    """The mode of the failure detector, which tracks with hysteresis whether the cluster counts as small."""
 
     __slots__ = ("small",)
 

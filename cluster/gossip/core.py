@@ -1,24 +1,25 @@
 """SWIM with Lifeguard, as one state machine: `Gossip.step(event, now_ms) -> Effects`.
 
-Failure detection: in every period, some members are pinged (`probe`). A member that answers neither directly, nor through
-helpers, nor over a stream becomes a suspect (`suspicion`). It can refute that with a higher incarnation, else it counts as dead
+Failure detection: each protocol period pings some members (`probe`). A member that does not respond directly, through helpers
+or over a stream becomes a suspect (`suspicion`). Unless it refutes the suspicion with a higher incarnation, it is declared dead
 (`members`).
 
-Dissemination: opinions are added to every packet, and are sent alone while there is news (`broadcast`). Whole tables are
-compared after joining, regularly, and with dead members and seeds, so that partitions heal (`sync`).
+Dissemination: updates are piggybacked on every packet, and also sent on their own while any are queued (`broadcast`).
+Anti-entropy compares whole member tables after a join, periodically, and with dead members and seeds so that partitions heal
+(`sync`).
 
 Differences from the papers:
 
-- With up to five members, all are pinged in every period, and two accusers must agree on a death.
-- Beside the indirect pings, the member is pinged over a stream, and the data path is asked. So lost datagrams
-  alone accuse nobody.
-- A process that stood still (a late step, or `Stalled`) extends all timers by that time, accuses nobody of what it missed, and
-  lowers its local health.
-- News goes to all members in turn, not to random ones.
-- Changes are also published in groups, without members that flap (`stability`).
+- With up to five members, every member is pinged in every period, and a death requires two accusers.
+- In addition to indirect pings, the prober pings over a stream and checks the data path, so datagram loss alone causes no
+  suspicion.
+- A process that stalls (a late step, or `Stalled`) extends all timers by the stall's duration, makes no accusations from the
+  affected probes, and degrades its local health.
+- Updates are sent to members in round-robin order instead of at random.
+- Changes are also published in batches, with flap damping (`stability`).
 
-Invariants: no message raises an error. Every queue is bounded (members, news, probes, relays, requests). A step is allowed at
-any time, and after it `deadline_ms` is in the future.
+Invariants: no message raises an exception. Every queue is bounded (members, updates, probes, relays, requests). A step is
+allowed at any time, and leaves `deadline_ms` in the future.
 """
 
 from __future__ import annotations
@@ -91,15 +92,15 @@ if TYPE_CHECKING:
     import random
 
 NEWS_OF_COMPARISON_MAX: Final = 16
-"""If a comparison brings more records than this, they are not spread as news."""
+"""If a sync delivers more records than this, they are not rebroadcast."""
 FORGET_INTERVAL_MS: Final = 60_000
 
 
 class Gossip:
-    """The members of the cluster, as one node sees them.
+    """One node's SWIM state machine, which detects failures and maintains the node's view of cluster membership.
 
-    seeds: addresses of other nodes. A seed that is no live member is tried again and again.
-    source: the only source of randomness. The same seed and the same events give the same effects.
+    seeds: the addresses of other nodes. A seed that is not a live member is retried indefinitely.
+    source: the only source of randomness. The same random seed and the same events produce the same effects.
     """
 
     def __init__(
@@ -131,13 +132,13 @@ class Gossip:
         self._forget_ms = now_ms + FORGET_INTERVAL_MS
         self._accused_ms: dict[NodeId, int] = {}
         self.deadline_ms = now_ms
-        """When to step next, if no event comes before."""
+        """The time of the next step, unless an event arrives first."""
 
     def reserve(self, size: int) -> None:
-        """Keep this many bytes of each datagram free for what the transport adds. Call it before the first step."""
+        """Reserve this many bytes of each datagram for the transport's overhead. Call it before the first step."""
         self._outbox.reserve(size)
 
-    # What the node reads
+    # Queries
 
     @property
     def own(self) -> Alive:
@@ -154,27 +155,27 @@ class Gossip:
 
     @property
     def refusals(self) -> Counter[Refusal]:
-        """How many messages were refused since the start, by reason."""
+        """The number of messages rejected since startup, by reason."""
         return self._members.refusals
 
     @property
     def refutations(self) -> int:
-        """How often this node has refuted a suspicion."""
+        """The number of accusations that this node has refuted."""
         return self._members.refutations
 
     @property
     def counters(self) -> OpinionCounters:
-        """Counters of this node's opinions since the start."""
+        """The counts of member state transitions since startup."""
         return self._members.counters
 
     @property
     def stalls(self) -> int:
-        """How often this process stood still."""
+        """The number of times that this process has stalled."""
         return self._health.stalls
 
     @property
     def members_epoch(self) -> int:
-        """The version of the newest list of members that was received."""
+        """The version of the latest authoritative member list received."""
         return self._members.members_epoch
 
     @property
@@ -183,7 +184,7 @@ class Gossip:
 
     @property
     def early_ms(self) -> int:
-        """The earliest time at which `Awake` begins a probe period."""
+        """The earliest time at which `Awake` starts a protocol period."""
         return self._prober.early_ms
 
     @property
@@ -192,16 +193,16 @@ class Gossip:
 
     @property
     def live(self) -> int:
-        """How many other members are alive or suspect."""
+        """The number of other members that are alive or suspect."""
         return self._members.size - 1
 
     @property
     def alone(self) -> bool:
-        """Whether this node knows no other live member. News waits until there is one."""
+        """Whether this node knows no other live member. Updates stay queued until it does."""
         return not self._members.live()
 
     def members(self) -> list[MemberView]:
-        """All other members, also dead ones and those that left, in no particular order."""
+        """Return all other members, including dead and departed ones, in no particular order."""
         return [member.view() for member in self._members]
 
     def member(self, node: NodeId) -> MemberView | None:
@@ -209,20 +210,20 @@ class Gossip:
         return member.view() if member is not None else None
 
     def published(self, node: NodeId) -> State | None:
-        """The state of a member in the published view: ALIVE, DEAD or LEFT; None if it is not in it yet."""
+        """Return a member's state in the published view (ALIVE, DEAD or LEFT), or None if it has not been published yet."""
         return self._stability.published.get(node)
 
     def why(self, node: NodeId) -> tuple[PathsView, tuple[Episode, ...]] | None:
-        """How a member is reached, and what happened to it, oldest first. None for an unknown node."""
+        """Return a member's reachability and its recent state changes, oldest first, or None for an unknown node."""
         member = self._members.get(node)
         return (member.reach.view(), member.episodes) if member is not None else None
 
     # Steps
 
     def step(self, event: Event, now_ms: int) -> Effects:
-        """Handle an event, and do everything that is due by `now_ms`.
+        """Handle an event, and do all work that is due by `now_ms`.
 
-        Raises TooLarge for hints longer than HINTS_BYTES_MAX, before anything has changed; no other error.
+        The only exception is TooLarge, which is raised before any state changes if hints exceed HINTS_BYTES_MAX.
         """
         if isinstance(event, SetHints):
             _check_hints(event.hints)
@@ -231,7 +232,7 @@ class Gossip:
         self._stalled(self.deadline_ms, now_ms)
         self._handle(event, now_ms)
         self._prober.tick(now_ms, awake=isinstance(event, Awake))
-        self._members.expire(now_ms)  # after the probes: a new accusation may confirm a suspicion and end it
+        self._members.expire(now_ms)  # after the probes, because a new accusation may make a suspicion expire
         self._sync_schedule.tick(now_ms)
         self._tick_gossip(now_ms)
         if self._forget_ms <= now_ms:
@@ -239,7 +240,7 @@ class Gossip:
             self._forget(now_ms)
         self._report(effects, now_ms)
         self.deadline_ms = self._next_deadline_ms()
-        assert self.deadline_ms > now_ms, "everything due was done"
+        assert self.deadline_ms > now_ms, "a step must complete all work that is due"
         return effects
 
     def _handle(self, event: Event, now_ms: int) -> None:
@@ -279,7 +280,7 @@ class Gossip:
                     self._stability.forget(node)
 
     def _stalled(self, since_ms: int, now_ms: int) -> None:
-        """This process did not run in this time. Extend all timers, because it could hear nobody."""
+        """Extend all timers by the duration of a stall, during which this process could not receive messages."""
         stalled_ms = self._health.stalled(since_ms, now_ms)
         if stalled_ms:
             self._prober.postpone(stalled_ms)
@@ -355,14 +356,14 @@ class Gossip:
                 case _:
                     self.refusals[Refusal.MISDIRECTED] += 1
         if not self._members.leaving and any(map(self._is_accusation, packet.messages)):
-            # Also for an old accusation: its sender has missed the refutation.
+            # Respond even to a stale accusation, because its sender has missed the refutation.
             self._outbox.send(source, self.own)
 
     def _is_accusation(self, message: object) -> bool:
         return isinstance(message, Suspect | Dead | Left) and message.node == self.own.node
 
     def _judge_sender(self, packet: Packet) -> Member | None:
-        """The record to send back if this node takes the sender for suspect or dead, or knows a newer process of it."""
+        """Return the record to send back if the sender is considered suspect or dead, or has an old generation."""
         member = self._members.get(packet.sender)
         if member is None or packet.generation > member.alive.generation:
             return None
@@ -371,7 +372,7 @@ class Gossip:
         return None
 
     def _is_heard(self, packet: Packet) -> bool:
-        """Whether to handle a packet. Not from an earlier process, a removed node, or this node itself."""
+        """Whether to process a packet. Packets from an old generation, a removed node or this node itself are dropped."""
         member = self._members.get(packet.sender)
         if packet.sender == self.own.node:
             self.refusals[Refusal.FROM_SELF] += 1
@@ -444,7 +445,7 @@ class Gossip:
                 self._outbox.request(target, delta)
 
     def _merge(self, records: list[SyncRecord], reporter: NodeId, now_ms: int) -> None:
-        """Take the records of a comparison. A node that learns many at once was behind, so they are no news for others."""
+        """Merge the records from a sync. A large batch means that this node was behind, so it is not rebroadcast."""
         news = len(records) <= NEWS_OF_COMPARISON_MAX
         for record in records:
             self._members.merge(record, reporter, now_ms, news=news)
@@ -460,14 +461,14 @@ class Gossip:
             self._gossip_ms = None
             for node in self._audience.take(self._config.gossip_fanout, self._is_live):
                 member = self._members.get(node)
-                assert member is not None, "the schedule was just asked for live members"
+                assert member is not None, "the schedule must return only live members"
                 self._outbox.send(endpoint_of(member))
         if self._gossip_ms is None and self._news and self._members.size > 1:
             self._gossip_ms = now_ms + self._config.gossip_interval_ms
 
 
 def _opinions_last(message: object) -> int:
-    """The order in which the messages of a packet are handled: a refutation comes before accusations."""
+    """The sort key for the messages of a packet, which puts refutations before accusations."""
     if isinstance(message, Alive):
         return 1
     return 2 if isinstance(message, Suspect | Dead | Left) else 0
@@ -475,4 +476,4 @@ def _opinions_last(message: object) -> int:
 
 def _check_hints(hints: bytes) -> None:
     if len(hints) > HINTS_BYTES_MAX:
-        raise TooLarge(f"gossip hints have at most {HINTS_BYTES_MAX} bytes, not {len(hints)}")
+        raise TooLarge(f"gossip hints must be at most {HINTS_BYTES_MAX} bytes, not {len(hints)}")

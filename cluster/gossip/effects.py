@@ -1,7 +1,8 @@
-"""The events that `Gossip.step` takes, and the effects that it returns.
+"""The events that `Gossip.step` accepts, and the effects that it returns.
 
-`Gossip.members()` returns a `MemberView` of every other node. `Effects.changes` has each change of opinion, and `Effects.cut`
-the changes that are steady enough to act on. The decisions of the cluster reach gossip through `Removed`.
+`Gossip.members()` returns a `MemberView` of every other node. `Effects.changes` reports every change to that view, and
+`Effects.cut` the changes that are stable enough to act on. The system shard's membership changes reach gossip through
+`Removed`.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from cluster.gossip.messages import Address, Alive, ForeignVersion, Load, State,
 from cluster.ids import NodeId
 
 Endpoint = tuple[str, int]
-"""Host and gossip port."""
+"""A host and gossip port."""
 
 
 @dataclass(frozen=True, slots=True)
 class Datagram:
-    """A datagram arrived. source: its sender's address on the network."""
+    """An incoming gossip datagram. `source` is the sender's network address."""
 
     source: Endpoint
     data: bytes
@@ -26,7 +27,7 @@ class Datagram:
 
 @dataclass(frozen=True, slots=True)
 class StreamRequested:
-    """Another node opened a stream and sent `data`. stream: its number, for the StreamReply."""
+    """An incoming gossip request, which another node sent over a stream. `stream` identifies it in the StreamReply."""
 
     stream: int
     data: bytes
@@ -34,7 +35,7 @@ class StreamRequested:
 
 @dataclass(frozen=True, slots=True)
 class StreamReplied:
-    """The reply to the StreamRequest with this number."""
+    """The response to the StreamRequest with this ID."""
 
     request: int
     data: bytes
@@ -42,75 +43,78 @@ class StreamReplied:
 
 @dataclass(frozen=True, slots=True)
 class StreamFailed:
-    """The StreamRequest with this number gets no reply."""
+    """A report that the StreamRequest with this ID failed without a response."""
 
     request: int
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """`Gossip.deadline_ms` has been reached. Every step does what is due; this event adds nothing."""
+    """The timer event for `Gossip.deadline_ms`. It needs no handler, because every step does all work that is due."""
 
 
 @dataclass(frozen=True, slots=True)
 class Awake:
-    """The process is awake for another reason. A probe period that is due soon begins now, so that an idle node need not wake
-    for it. The average period stays the same.
+    """A hint that the process is already awake, so a protocol period that is due soon can start now.
+
+    This saves an idle node a separate wakeup. The average period is unchanged.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class SetHints:
-    """Spread these hints about this node. `step` raises TooLarge if they are too long."""
+    """A request to gossip this node's shard leadership hints. `step` raises TooLarge if they are too long."""
 
     hints: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class SetLoad:
-    """Spread the load of this node. Its node, generation and sequence are filled in by `Gossip`."""
+    """A request to gossip this node's load. `Gossip` fills in the node, generation and sequence."""
 
     load: Load
 
 
 @dataclass(frozen=True, slots=True)
 class SetAddress:
-    """This node has a new address."""
+    """A notification that this node's address has changed."""
 
     address: Address
 
 
 @dataclass(frozen=True, slots=True)
 class SetSeeds:
-    """Addresses at which other nodes may be found now, instead of those that the core had."""
+    """A request to replace the seed addresses at which this node looks for other nodes."""
 
     seeds: tuple[Endpoint, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """Leave the cluster. Go on with steps for a few gossip intervals, so that the others hear of it."""
+    """A request to leave the cluster gracefully. Keep stepping for a few gossip intervals so that the update spreads."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rejoin:
-    """Undo a Leave."""
+    """A request to rejoin the cluster after a Leave."""
 
 
 @dataclass(frozen=True, slots=True)
 class Remembered:
-    """Members from an earlier run of this node, perhaps with itself. They are not spread as news, and are probed like all
-    others."""
+    """The members saved by an earlier run of this node, which may include the node itself.
+
+    They are probed like any other member, but are not broadcast.
+    """
 
     members: Iterable[Alive]
 
 
 @dataclass(frozen=True, slots=True)
 class Removed:
-    """The cluster has removed these nodes for ever. Forget them, and refuse their messages and all news about them.
+    """A notification that nodes were permanently removed. Gossip forgets them and rejects all messages from or about them.
 
-    members_epoch: the version of the cluster's list of members. Lists may name earlier nodes again, and may come late or
-        repeated.
+    nodes: the removed nodes. The list may repeat earlier ones, and the event may be delayed or duplicated.
+    members_epoch: the version of the cluster's authoritative member list.
     """
 
     nodes: Iterable[NodeId]
@@ -119,15 +123,20 @@ class Removed:
 
 @dataclass(frozen=True, slots=True)
 class Stalled:
-    """This process did not run for this long until now. Suspicions are extended by this time, and probes in flight accuse
-    nobody."""
+    """A report that this process was stalled for `duration_ms`, ending now.
+
+    Suspicion timers are extended by that time, and probes in flight make no accusation.
+    """
 
     duration_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class DataPath:
-    """Whether the data path (the connections for Raft) reaches a member's process now. During a probe this counts as an ack."""
+    """A report of whether the data path (the Raft connections) currently reaches a member's process.
+
+    During a probe, a working data path counts as an ack.
+    """
 
     node: NodeId
     generation: int
@@ -156,10 +165,11 @@ Event = (
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """A member, as this node sees it now.
+    """An immutable snapshot of this node's view of one cluster member.
 
-    since_ms: when it entered `state`, on this node's clock. accusers: of a suspect or dead member.
-    hints, load: the last ones from the member; empty and None if there were none.
+    since_ms: when the member entered `state`, on this node's clock.
+    accusers: the nodes that accused it, if it is suspect or dead.
+    hints, load: the latest values that the member published, or empty and None if there are none.
     """
 
     node: NodeId
@@ -176,8 +186,10 @@ class MemberView:
 
 @dataclass(frozen=True, slots=True)
 class MemberChange:
-    """A member is new (`before` is None), has another state, has restarted (`generation` rose), or has new data about
-    itself."""
+    """A change in this node's view of a member: it joined, changed state, restarted or published new data.
+
+    before: its previous state, or None if it is new.
+    """
 
     member: MemberView
     before: State | None
@@ -185,10 +197,14 @@ class MemberChange:
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """One change of the published view: all changes of about 100 ms together, without members that flap.
+    """A batch of membership changes in the published view, collected over about 100 ms and with flapping damped.
 
-    A restart within that time is not in it, but in `changes`. number: rises by one. up: new members and those that came back;
-    suspects count as up. down: dead members. left: members that left in order.
+    A restart within one batch appears only in `Effects.changes`.
+
+    number: increases by one with each batch.
+    up: the members that joined or returned. Suspects count as up.
+    down: the members that died.
+    left: the members that left gracefully.
     """
 
     number: int
@@ -199,7 +215,7 @@ class Cut:
 
 @dataclass(frozen=True, slots=True)
 class StreamRequest:
-    """Open a stream to `target` and send `data`. The result is a StreamReplied or StreamFailed event."""
+    """An instruction to open a stream to `target` and send `data`. The result is a StreamReplied or StreamFailed event."""
 
     request: int
     target: Endpoint
@@ -208,7 +224,7 @@ class StreamRequest:
 
 @dataclass(frozen=True, slots=True)
 class StreamReply:
-    """Reply to the StreamRequested with this number and close the stream. Empty data closes it without a reply."""
+    """An instruction to respond to a StreamRequested and close the stream. Empty data closes it without a response."""
 
     stream: int
     data: bytes
@@ -216,12 +232,13 @@ class StreamReply:
 
 @dataclass(slots=True)
 class Effects:
-    """The output of one step. Each list is in order; the lists are independent of each other.
+    """The output of one gossip step. Each list is ordered, but there is no order between lists.
 
-    changes: every change of opinion. cut: a change of the published view, if one is due.
-    foreign: the versions of a sender whose packet this release cannot read.
-    data_paths: members that do not answer pings. Step `DataPath` for each of them.
-    superseded_by: if not 0, other nodes know a newer process with this node's id, of this generation.
+    changes: every change in this node's view of a member.
+    cut: a batch of changes to the published view, if one is due.
+    foreign: the protocol versions of a sender whose packet this release cannot read.
+    data_paths: the members that do not respond to pings. The caller steps `DataPath` for each.
+    superseded_by: the generation of a newer process with this node's ID that other nodes know of, or 0.
     """
 
     datagrams: list[tuple[Endpoint, bytes]] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Lifeguard's local health: a node that is slow itself waits longer before it accuses others."""
+"""Lifeguard's local health: a node that is itself slow waits longer before it accuses others."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from typing import Final
 
 SCORE_MAX: Final = 8
 STALL_MS_MIN: Final = 100
-"""Shorter stalls of the process do not count."""
+"""Shorter process stalls are ignored."""
 
 
 class LocalHealth:
-    """A score from 0 (healthy) to SCORE_MAX. The probe period and timeout are multiplied by score + 1.
+    """Lifeguard's local health score, from 0 (healthy) to SCORE_MAX. The probe period and timeout are multiplied by score + 1.
 
-    It falls by 1 with each answered probe. It rises by 1 with a failed probe without helpers, with each helper that did not
-    reply, with each refutation, and with each stall of this process.
+    Each acknowledged probe lowers it by 1. Each failed probe without helpers, silent helper, refutation and process stall
+    raises it by 1.
     """
 
     __slots__ = ("_counted_ms", "score", "stalled_ms", "stalls")
@@ -22,7 +22,7 @@ class LocalHealth:
         self.score = 0
         self.stalls = 0
         self.stalled_ms = 0
-        """The total time of all stalls."""
+        """The total duration of all stalls."""
         self._counted_ms = 0
 
     def adjust(self, delta: int) -> None:
@@ -32,7 +32,7 @@ class LocalHealth:
         return duration_ms * (self.score + 1)
 
     def stalled(self, since_ms: int, now_ms: int) -> int:
-        """This process did not run from `since_ms` to `now_ms`. Returns the part that was not counted before; 0 if it is short.
+        """Record a stall from `since_ms` to `now_ms`. Returns the duration not counted before, or 0 if that is short.
 
         A late timer and the event loop may both report the same stall.
         """

@@ -1,4 +1,4 @@
-"""Indexes of the member table. They are updated with each change, so that no step goes through the whole table."""
+"""Indexes of the member table. They are maintained incrementally, so that a step need not scan the whole table."""
 
 from __future__ import annotations
 
@@ -20,18 +20,21 @@ _BUCKETS_CACHED: Final = 1 << 16
 
 @lru_cache(maxsize=_BUCKETS_CACHED)
 def bucket_of(node: NodeId) -> int:
-    """The bucket of a node, the same in every table."""
+    """Return a node's anti-entropy bucket, which is the same in every table."""
     return blake2b(node.encode(), digest_size=1).digest()[0] % BUCKETS
 
 
 def hash_of(node: NodeId, generation: int, incarnation: int, state: State, hints: int) -> int:
-    """An 8-byte hash of everything that a comparison would transfer."""
+    """Return an 8-byte hash of the fields that anti-entropy compares."""
     text = f"{node}\n{generation}\n{incarnation}\n{state:d}\n{hints}"
     return int.from_bytes(blake2b(text.encode(), digest_size=BUCKET_HASH_BYTES).digest(), "little")
 
 
 class BucketHashes:
-    """The hash of each bucket: the exclusive or of its members' hashes, so that the order of changes does not matter."""
+    """The anti-entropy hashes of a member table.
+
+    Each bucket's hash is the XOR of its members', so update order is irrelevant.
+    """
 
     __slots__ = ("_buckets", "_held")
 
@@ -40,7 +43,7 @@ class BucketHashes:
         self._held: dict[NodeId, int] = {}
 
     def put(self, node: NodeId, hashed: int) -> None:
-        """Replace the hash of a node; 0 removes it."""
+        """Replace a node's hash. A hash of 0 removes the node."""
         self._buckets[bucket_of(node)] ^= self._held.pop(node, 0) ^ hashed
         if hashed:
             self._held[node] = hashed
@@ -49,7 +52,7 @@ class BucketHashes:
         return b"".join(bucket.to_bytes(BUCKET_HASH_BYTES, "little") for bucket in self._buckets)
 
     def differing(self, encoded: bytes) -> int:
-        """The buckets that differ from `encoded`, a bit for each."""
+        """Return a bitmask of the buckets that differ from `encoded`."""
         found = 0
         for bucket, here in enumerate(self._buckets):
             there = encoded[bucket * BUCKET_HASH_BYTES : (bucket + 1) * BUCKET_HASH_BYTES]
@@ -58,9 +61,9 @@ class BucketHashes:
 
 
 class Population:
-    """The members that are alive or suspect, for random choices, and the number of alive ones in each zone.
+    """An index of the alive and suspect members, for random sampling and for counting the alive members per zone.
 
-    Invariant: `member.place` is the member's index in the list, -1 if it is not in it.
+    Invariant: `member.place` is the member's position in the list, or -1 if it is not in the list.
     """
 
     __slots__ = ("_list", "unsuspected", "zones")
@@ -68,7 +71,7 @@ class Population:
     def __init__(self) -> None:
         self._list: list[Member] = []
         self.zones: dict[str, int] = {}
-        """How many alive members each zone has."""
+        """The number of alive members per zone."""
         self.unsuspected = 0
 
     def __len__(self) -> int:
@@ -78,7 +81,7 @@ class Population:
         return self._list
 
     def moved(self, member: Member, before: State | None, zone_before: str) -> None:
-        """A member has changed. before: its earlier state; None if it is new."""
+        """Reindex a member after a change. `before` is its previous state, or None if it is new."""
         if before is State.ALIVE:
             self._count(zone_before, -1)
         if member.state is State.ALIVE:
@@ -104,7 +107,7 @@ class Population:
             member.place = -1
 
     def draw(self, count: int, source: random.Random, wanted: Callable[[Member], bool]) -> list[Member]:
-        """Up to `count` random members that are `wanted`. Checks a sample first, and all only if that is not enough."""
+        """Return up to `count` random members that satisfy `wanted`. Scans the whole list only if a sample yields too few."""
         sample = source.sample(self._list, min(3 * count, len(self._list)))
         found = [member for member in sample if wanted(member)][:count]
         if len(found) < count and len(sample) < len(self._list):

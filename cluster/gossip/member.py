@@ -1,4 +1,4 @@
-"""One member, as this node sees it: its state, how it is reached, and what happened to it."""
+"""This node's view of one member: its state, reachability and recent history."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from cluster.gossip.suspicion import Suspicion
 from cluster.ids import NodeId
 
 EPISODES_MAX: Final = 16
-"""How many episodes of a member are kept."""
+"""The number of state changes kept per member."""
 
 
 class Transition(enum.StrEnum):
-    """A change of this node's opinion about a member. The values are shown to operators."""
+    """A kind of change in this node's view of a member. The values are shown to operators."""
 
     SUSPECTED = "suspected"
     CONFIRMED = "confirmed"
@@ -29,10 +29,12 @@ class Transition(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """Something that happened to a member. It shows operators which node accused it, and why.
+    """A recorded change in a member's state, which shows operators which nodes accused the member and why.
 
-    at_ms: on this node's clock. teller: the node whose packet brought it; this node for its own probes and timers.
-    accusers: with the paths that each one tried. generation, incarnation: of the member.
+    at_ms: the time on this node's clock.
+    teller: the node whose packet reported the change, or this node for its own probes and timers.
+    accusers: the accusers, with the paths that each one tried.
+    generation, incarnation: the member's identity at that time.
     """
 
     at_ms: int
@@ -49,7 +51,11 @@ def extended(episodes: tuple[Episode, ...], episode: Episode) -> tuple[Episode, 
 
 @dataclass(frozen=True, slots=True)
 class PathsView:
-    """Whether each path worked when it was last tried; None if it never was. rtt_ms: smoothed; None before the first ack."""
+    """A snapshot of a member's reachability over each network path.
+
+    datagram, stream, data: whether the path worked when it was last tried, or None if it never was.
+    rtt_ms: the smoothed round-trip time, or None before the first ack.
+    """
 
     datagram: bool | None
     stream: bool | None
@@ -58,10 +64,12 @@ class PathsView:
 
 
 class Reach:
-    """How this node reaches one process of a member: by datagrams, by streams of gossip, and by the data path.
+    """The reachability of a member's process over three paths: datagrams, gossip streams and the Raft connections.
 
-    The paths can fail independently. One that works is enough to keep the member alive. The round trip time is estimated as in
-    TCP (Jacobson 1988). probed_ms: when it was last probed.
+    The paths can fail independently, and one working path keeps the member alive. The round-trip time is estimated as in TCP
+    (Jacobson 1988).
+
+    probed_ms: when the member was last probed.
     """
 
     __slots__ = ("_deviation_ms", "_smoothed_ms", "data", "datagram", "probed_ms", "stream")
@@ -84,7 +92,7 @@ class Reach:
 
     @property
     def rtt_high_ms(self) -> float | None:
-        """A time that few round trips exceed; None before the first ack."""
+        """A high estimate of the round-trip time, which is rarely exceeded, or None before the first ack."""
         return None if self._smoothed_ms is None else self._smoothed_ms + 4 * self._deviation_ms
 
     def view(self) -> PathsView:
@@ -93,10 +101,11 @@ class Reach:
 
 @dataclass(slots=True)
 class Member:
-    """Another node, as this one sees it.
+    """The entry for another node in this node's member table.
 
-    suspicion: set exactly while the state is SUSPECT. taught: whether other nodes are told of it; not of old deaths.
-    place: used by `Population` (indexes).
+    suspicion: the suspicion timer, which is set if and only if the state is SUSPECT.
+    taught: whether anti-entropy shares this entry with other nodes. Old tombstones are not shared.
+    place: the member's position in the `Population` index.
     """
 
     alive: Alive
@@ -137,7 +146,10 @@ class Member:
 
 @dataclass(slots=True)
 class OpinionCounters:
-    """Totals since the start. returned: dead members whose process was alive after all."""
+    """The counts of member state transitions that this node has observed since startup.
+
+    returned: the members that were declared dead although their process was alive.
+    """
 
     suspected: int = 0
     refuted: int = 0
@@ -148,7 +160,7 @@ class OpinionCounters:
 
 
 def accusation(member: Member) -> Opinion:
-    """What to tell a sender that this node takes for suspect or dead, so that it can refute it; or its newer process."""
+    """Return the message that tells a member how this node sees it, so that it can refute that or learn of a newer process."""
     if member.state is State.SUSPECT:
         return Suspect(*identity_of(member.alive), member.held_accusers)
     if member.state is State.DEAD:

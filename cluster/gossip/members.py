@@ -1,21 +1,21 @@
-"""The member table, and the rules by which a new opinion replaces the present one.
+"""The member table, and the precedence rules for membership updates (`Opinion`).
 
-An identity is (node id, boot generation, incarnation). A higher generation is a newer process and replaces all opinions of
-older ones. Within a generation only the member itself raises its incarnation, to refute an accusation. With equal incarnations
-left > dead > suspect > alive. An alive message with a higher incarnation brings back a dead member, because the death may have
-been wrong.
+An identity is (node ID, boot generation, incarnation). A higher generation is a newer process, and supersedes all updates about
+older ones. Within a generation, only the member itself increments its incarnation, to refute an accusation. At equal
+incarnations, left > dead > suspect > alive. An alive message with a higher incarnation revives a dead member, because the death
+may have been a false positive.
 
-    heard \\ held     alive(j)              suspect(j)                     dead(j), left(j)
-    alive(i)         i > j                 i > j, ends the suspicion      i > j
-    suspect(i)       i >= j, starts timer  i > j anew, i = j confirms     never
-    dead(i)          i >= j                i >= j                         never
-    left(i)          i >= j                i >= j                         i >= j if dead
-    about this node  any accusation of this process at >= its incarnation is refuted with a higher one, unless it is leaving
+    received \\ held  alive(j)              suspect(j)                       dead(j), left(j)
+    alive(i)         i > j                 i > j, ends the suspicion        i > j
+    suspect(i)       i >= j, starts timer  i > j restarts, i = j confirms   never
+    dead(i)          i >= j                i >= j                           never
+    left(i)          i >= j                i >= j                           i >= j if dead
+    about this node  an accusation of this process at >= its incarnation is refuted with a higher one, unless it is leaving
 
-Hints and load belong to a generation. The highest sequence counts, and they do not change the incarnation.
+Hints and load belong to a generation. The highest sequence number wins, and they do not change the incarnation.
 
-Invariants: a member's identity only rises. A suspicion belongs to one identity. Each change of opinion is queued as news once.
-Removed ids never become members again.
+Invariants: a member's identity never decreases. A suspicion belongs to one identity. Each state change is queued for broadcast
+once. A removed ID never becomes a member again.
 """
 
 from __future__ import annotations
@@ -53,15 +53,16 @@ from cluster.gossip.suspicion import NEVER_MS, Suspicion
 from cluster.ids import NodeId
 
 INCARNATION_JUMP_MAX = 1 << 32
-"""A larger difference between two incarnations of one process is refused (it would take one refutation a second for 136 years).
-A forged or damaged incarnation near the maximum would keep the member from ever refuting again."""
+"""The largest accepted increase of a process's incarnation (one refutation per second for 136 years). A forged or corrupt
+incarnation near the maximum would otherwise prevent the member from ever refuting again.
+"""
 
 
 class Members:
-    """The member table of one node.
+    """One node's table of cluster members, which applies SWIM's precedence rules to incoming updates.
 
-    changes, superseded_by: collected for the effects of the step. teller: the sender of the packet that is being handled, for
-    the episodes of members; set by the caller.
+    changes, superseded_by: accumulated for the effects of the current step.
+    teller: the sender of the packet being handled, which is recorded in member histories. The caller sets it.
     """
 
     def __init__(self, own: Alive, config: GossipConfig, news: BroadcastQueue, health: LocalHealth) -> None:
@@ -100,12 +101,12 @@ class Members:
 
     @property
     def known(self) -> int:
-        """How many other nodes are remembered, also dead ones and those that left."""
+        """The number of other nodes in the table, including dead and departed ones."""
         return len(self._members)
 
     @property
     def size(self) -> int:
-        """The size of the cluster for all timeouts: this node, and all members that are alive or suspect."""
+        """The cluster size by which timeouts are scaled: this node plus all alive or suspect members."""
         return len(self.population) + 1
 
     def suspects(self) -> list[Member]:
@@ -132,13 +133,16 @@ class Members:
         self._hash_own()
 
     def set_load(self, load: Load) -> None:
-        """Spread the load of this node. Its node, generation and sequence are filled in here."""
+        """Broadcast this node's load, filling in the node, generation and sequence."""
         sequence = self.own_load.sequence + 1 if self.own_load is not None else 1
         self.own_load = replace(load, node=self.own.node, generation=self.own.generation, sequence=sequence)
         self._news.put(self.own_load)
 
     def leave(self) -> None:
-        """Leave the cluster. Accusations are not refuted any more. `restate` undoes it."""
+        """Announce that this node is leaving, and stop refuting accusations.
+
+        Clearing `leaving` and calling `restate` rejoins.
+        """
         self.leaving = True
         self._news.put(Left(*identity_of(self.own)))
         self._hash_own()
@@ -166,10 +170,10 @@ class Members:
         self.refutations += 1
         self._health.adjust(1)
 
-    # Opinions about others
+    # Updates about other members
 
     def hear(self, opinion: Opinion, now_ms: int) -> None:
-        """Handle an opinion by the rules of this module."""
+        """Apply a membership update according to this module's precedence rules."""
         if opinion.node in self._removed:
             self.refusals[Refusal.REMOVED] += 1
         elif opinion.node == self.own.node:
@@ -181,7 +185,7 @@ class Members:
             self._hear_against(opinion, now_ms)
 
     def note(self, note: Note, *, news: bool = True) -> None:
-        """Take the hints or the load of a member, if they are of its present process and newer."""
+        """Store a member's hints or load if they are newer and belong to its current generation."""
         member = self._members.get(note.node)
         if member is None or note.generation != member.alive.generation:
             return
@@ -227,7 +231,7 @@ class Members:
     def _hear_against(self, opinion: Suspect | Dead | Left, now_ms: int) -> None:
         member = self._members.get(opinion.node)
         if member is None or opinion.generation != member.alive.generation:
-            return  # an unknown node, an earlier process, or a new one that was not heard of yet
+            return  # an unknown node, an old generation, or a new one whose Alive has not arrived yet
         if opinion.incarnation < member.alive.incarnation:
             return
         if not self._plausible(member, opinion.generation, opinion.incarnation):
@@ -278,10 +282,10 @@ class Members:
         self.changes.append(MemberChange(member.view(), before))
 
     def accuse(self, node: NodeId, generation: int, paths: Path, now_ms: int) -> None:
-        """Accuse a member whose probe failed. Ignored if it has restarted since.
+        """Accuse a member whose probe failed, unless it has restarted since.
 
-        The accusation is spread again each time. Where two accusers must agree, a lost one would otherwise delay the death for
-        ever.
+        The accusation is rebroadcast each time. Otherwise, when two accusers must agree, one lost accusation would delay the
+        death indefinitely.
         """
         member = self._members.get(node)
         if member is not None and member.alive.generation == generation:
@@ -294,8 +298,10 @@ class Members:
     # Deaths
 
     def expire(self, now_ms: int) -> None:
-        """Declare the suspects dead whose time is up. Then fewer members could confirm other suspicions, which may end these
-        too."""
+        """Declare suspects dead whose timers have expired.
+
+        Each death leaves fewer members that could confirm other suspicions, which may make those expire too.
+        """
         self.teller = self.own.node
         while (due_ms := self.suspicion_deadline_ms()) is not None and due_ms <= now_ms:
             due = [m for m in self._suspects.values() if m.suspicion is not None and m.suspicion.deadline_ms <= now_ms]
@@ -303,7 +309,7 @@ class Members:
                 self.hear(Dead(*identity_of(member.alive), member.held_accusers), now_ms)
 
     def suspicion_deadline_ms(self) -> int | None:
-        """When the next suspicion ends; None if there is none."""
+        """Return when the next suspicion timer expires, or None if none is running."""
         if not self._suspects:
             return None
         if not self._weighed:
@@ -312,9 +318,9 @@ class Members:
         return None if first_ms == NEVER_MS else first_ms
 
     def _weigh(self) -> None:
-        """Set the deadlines of all suspicions by the members that could confirm them: the alive ones, and this node.
+        """Recompute all suspicion deadlines from the nodes that could confirm them: the alive members and this node.
 
-        In a small cluster of three or more, two accusers must agree if there are two. So one node with a broken connection
+        In a small cluster of three or more, two accusers must agree if two such nodes exist, so one node with a broken link
         cannot declare the others dead.
         """
         size, witnesses = self.size, self.population.unsuspected + 1
@@ -338,13 +344,13 @@ class Members:
         member = self._members.get(node)
         return member.alive.tags.zone if member is not None else ""
 
-    # Comparisons with other tables
+    # Anti-entropy
 
     def merge(self, record: SyncRecord, reporter: NodeId, now_ms: int, *, news: bool = True) -> None:
-        """Take a record of another table. news: whether to spread it if the member is new.
+        """Merge a record from another node's table. `news` selects whether to broadcast a new member and its hints and load.
 
-        A death in a record only makes the member a suspect, so that it can refute it. So the two sides of a healed partition,
-        which took each other for dead, come together.
+        A record of a death only makes a live member a suspect, so that it can refute. This reunites the two sides of a healed
+        partition, which considered each other dead.
         """
         alive, state = record.alive, record.state
         if alive.node == self.own.node or alive.node in self._removed:
@@ -365,7 +371,7 @@ class Members:
                 self.note(note, news=news)
 
     def _learn_gone(self, member: Member | None, record: SyncRecord, now_ms: int) -> None:
-        """Remember a member that was already dead, or had left, with the age of that. It is no news."""
+        """Store the tombstone of a dead or departed member, preserving its age, without broadcasting it."""
         since_ms = now_ms - record.age_ms
         if member is None:
             self._insert(Member(record.alive, record.state, since_ms, record.accusers), news=False)
@@ -378,16 +384,16 @@ class Members:
             self._hash(member)
 
     def remember(self, alive: Alive, now_ms: int) -> None:
-        """Add a member from an earlier run of this node. It is no news."""
+        """Add a member saved by an earlier run of this node, without broadcasting it."""
         if alive.node != self.own.node and alive.node not in self._members and alive.node not in self._removed:
             self._insert(Member(alive, State.ALIVE, now_ms), news=False)
 
     # Removal
 
     def remove(self, nodes: Iterable[NodeId], members_epoch: int) -> list[NodeId]:
-        """Forget nodes that the cluster has removed, and refuse them for ever. Returns those that were not removed here before.
+        """Forget and permanently fence nodes that the cluster has removed. Returns those that were not fenced before.
 
-        Lists may come late or repeated, because ids are only added.
+        Delayed or duplicated lists are harmless, because the set of removed IDs only grows.
         """
         self.members_epoch = max(self.members_epoch, members_epoch)
         fresh = [node for node in dict.fromkeys(nodes) if node not in self._removed]
@@ -401,7 +407,7 @@ class Members:
         return fresh
 
     def forget_dead(self, now_ms: int) -> None:
-        """Forget members that have been dead for long enough. After half of that time, stop telling others of them."""
+        """Drop tombstones after the retention period, and stop sharing them after half of it."""
         retention_ms = self._config.dead_retention_ms
         gone = [member for member in self._members.values() if member.state >= State.DEAD]
         for member in gone:
@@ -421,7 +427,7 @@ class Members:
         self.hashes.put(node, 0)
         del self._members[node]
 
-    # Changes of a member
+    # Table maintenance
 
     def _insert(self, member: Member, *, news: bool = True) -> None:
         if member.alive.incarnation > INCARNATION_JUMP_MAX:
@@ -447,7 +453,7 @@ class Members:
         return bool(gone)
 
     def _become(self, member: Member, alive: Alive, state: State, now_ms: int) -> None:
-        assert alive.identity >= member.alive.identity, "identities only rise"
+        assert alive.identity >= member.alive.identity, "a member's identity must not decrease"
         before, zone_before = member.state, member.alive.tags.zone
         if state is not before:
             member.since_ms = now_ms

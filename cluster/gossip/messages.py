@@ -1,15 +1,16 @@
-"""The messages of gossip, and the format of packets.
+"""Gossip messages and the packet format.
 
     packet = crc32 (u32, little-endian) msgpack([version, version_min, version_max, cluster, sender, generation, messages])
 
-Datagrams and streams have the same packets, with different size limits. The limits of each field are part of its type, so one
-call in C decodes and checks a packet. The first three fields are the same in every version. They name the version of the packet
-and those that the sender can read, so that a node can report why it cannot read a packet.
+Datagrams and streams carry the same packets, with different size limits. Each field's limits are part of its type, so one C
+call decodes and validates a packet. The first three fields are the same in every version. They give the packet's version and
+the range that the sender can read, so a node can report why it cannot read a packet.
 
-A member spreads three messages about itself. `Alive` has its identity, addresses and tags. `Hints` (which shards it leads) and
-`Load` change often, and do not change the incarnation.
+A member broadcasts three messages about itself. `Alive` carries its identity, addresses and tags. `Hints` (the shards that it
+leads) and `Load` change often, and do not affect the incarnation.
 
-Invariant: `decode` never raises. The packets that it returns are of this version and this cluster, and within all limits.
+Invariant: `decode` never raises. Any packet that it returns has a supported version, belongs to this cluster, and is within all
+limits.
 """
 
 from __future__ import annotations
@@ -29,20 +30,21 @@ from cluster.gossip.config import MEMBERS_MAX
 from cluster.ids import NodeId
 
 VERSION: Final = 2
-"""How this release writes packets."""
+"""The packet version that this release writes."""
 VERSION_MIN: Final = 2
 VERSION_MAX: Final = 2
-"""The versions that this release reads. A change that the previous release cannot read raises VERSION. VERSION_MIN follows when
-no node runs that release any more."""
+"""The versions that this release reads. Increase VERSION for any change that the previous release cannot read, and VERSION_MIN
+once no node runs that release.
+"""
 INCARNATION_MAX: Final = 1 << 62
 GENERATION_MAX: Final = 1 << 62
 HINTS_BYTES_MAX: Final = 256
 ACCUSERS_MAX: Final = 4
 BUCKETS: Final = 64
-"""The number of buckets of a table, for comparisons."""
+"""The number of buckets into which anti-entropy divides a member table."""
 BUCKET_HASH_BYTES: Final = 8
 RECORDS_MAX: Final = 2048
-"""Records of one frame. The largest of them is under 2 KB, so that a full frame fits a stream."""
+"""The maximum number of records per frame. A record is under 2 KB, so a full frame fits in STREAM_BYTES_MAX."""
 STREAM_BYTES_MAX: Final = 4 * 1024 * 1024
 MESSAGES_MAX: Final = 255
 MEBIBYTES_MAX: Final = (1 << 32) - 1
@@ -61,7 +63,7 @@ AgeMs = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 
 class State(enum.IntEnum):
-    """The state of a member. Of two opinions about one identity, the higher value counts."""
+    """The SWIM state of a member. Between two updates about the same identity, the higher value wins."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -70,7 +72,7 @@ class State(enum.IntEnum):
 
 
 class Address(Struct, frozen=True, array_like=True):
-    """The addresses of a node. With port 0 it does not offer that service."""
+    """The host and ports of a node. Port 0 means that the node does not offer that service."""
 
     host: HostName
     gossip_port: Port
@@ -79,9 +81,10 @@ class Address(Struct, frozen=True, array_like=True):
 
 
 class Tags(Struct, frozen=True, array_like=True):
-    """The labels of a node; empty if not set. Placement spreads replicas over hosts and zones, and accusers are counted by
-    zone.
-    version: its release.
+    """The labels of a node, which are empty if unset.
+
+    host, zone: its failure domains. Placement spreads replicas across both, and accusers are counted per zone.
+    version: the release that it runs.
     """
 
     host: Label = ""
@@ -90,13 +93,13 @@ class Tags(Struct, frozen=True, array_like=True):
 
 
 class Path(enum.IntFlag):
-    """The paths by which an accuser could not reach its suspect."""
+    """The network paths over which an accuser failed to reach a suspect."""
 
     DIRECT = 1
     INDIRECT = 2
     STREAM = 4
     DATA = 8
-    """The data path: the connections for Raft."""
+    """The data path: the connections that carry Raft traffic."""
 
     @property
     def names(self) -> list[str]:
@@ -104,7 +107,7 @@ class Path(enum.IntFlag):
 
 
 class Accuser(Struct, frozen=True, array_like=True):
-    """A node whose own probe failed, and the paths that it tried. Nodes that only spread a suspicion are no accusers."""
+    """A node whose own probe of a suspect failed, and the paths that it tried. Relaying a suspicion does not count."""
 
     node: Node
     paths: Annotated[int, Meta(ge=0, le=15)] = 0
@@ -114,7 +117,10 @@ Accusers = Annotated[tuple[Accuser, ...], Meta(max_length=ACCUSERS_MAX)]
 
 
 class Alive(Struct, frozen=True, array_like=True, tag=5):
-    """A member's announcement of itself. Only the member raises its incarnation. A higher generation is a newer process."""
+    """A member's announcement that it is alive, with its address and tags.
+
+    Only the member itself increments its incarnation. A higher generation is a newer process.
+    """
 
     node: Node
     generation: Generation
@@ -128,7 +134,10 @@ class Alive(Struct, frozen=True, array_like=True, tag=5):
 
 
 class Suspect(Struct, frozen=True, array_like=True, tag=6):
-    """A member is suspected. accusers: the nodes whose own probes failed; only different ones confirm each other."""
+    """An update stating that a member is suspected of having failed.
+
+    accusers: the nodes whose own probes failed. Only distinct accusers confirm each other.
+    """
 
     node: Node
     generation: Generation
@@ -137,7 +146,7 @@ class Suspect(Struct, frozen=True, array_like=True, tag=6):
 
 
 class Dead(Struct, frozen=True, array_like=True, tag=7):
-    """A suspicion was not refuted in time (SWIM's Confirm)."""
+    """An update that declares a member dead because it did not refute a suspicion in time (SWIM's Confirm)."""
 
     node: Node
     generation: Generation
@@ -146,7 +155,7 @@ class Dead(Struct, frozen=True, array_like=True, tag=7):
 
 
 class Left(Struct, frozen=True, array_like=True, tag=8):
-    """The member has left in order."""
+    """An update stating that a member has left the cluster gracefully."""
 
     node: Node
     generation: Generation
@@ -154,7 +163,7 @@ class Left(Struct, frozen=True, array_like=True, tag=8):
 
 
 class Hints(Struct, frozen=True, array_like=True, tag=12):
-    """What a member knows of shards and their leaders, in an encoding of its owner. The highest sequence counts."""
+    """A member's hints about shard leadership, in an encoding that is opaque to gossip. The highest sequence number wins."""
 
     node: Node
     generation: Generation
@@ -163,14 +172,17 @@ class Hints(Struct, frozen=True, array_like=True, tag=12):
 
 
 class Load(Struct, frozen=True, array_like=True, tag=13):
-    """The load of a member, and the versions of the cluster's decisions that it has. The highest sequence counts. None is
-    unknown.
+    """A member's report of its load and of its cluster metadata versions. The highest sequence number wins.
 
-    map_version, members_epoch: of its shard map and its list of members. leaders, replicas: how many shards it leads, and how
-    many replicas it has. cpu_permille, disk_permille: the used part of its processor and its disk.
-    disk_free_mib: on the disk with its data; below disk_free_mib_min it accepts no commands. memory_mib, memory_free_mib: used
-    by it, and available to it. clients: how many sessions its gateway serves; None also while it should get no more.
-    files_short: whether it takes no new connections, because it has too few open files left.
+    None means that a value is unknown.
+
+    map_version, members_epoch: the versions of its shard map and its member list.
+    leaders, replicas: the number of shards that it leads, and the number of replicas that it hosts.
+    cpu_permille, disk_permille: its CPU and disk utilization.
+    disk_free_mib: the free space on its data disk. Below `disk_free_mib_min`, it rejects commands.
+    memory_mib, memory_free_mib: the memory that it uses, and the memory available to it.
+    clients: the number of sessions that its gateway serves. It is also None while the node should receive no new clients.
+    files_short: whether it rejects new connections because it is low on file descriptors.
     """
 
     node: Node
@@ -191,7 +203,7 @@ class Load(Struct, frozen=True, array_like=True, tag=13):
 
 
 class Ping(Struct, frozen=True, array_like=True, tag=1):
-    """A ping. Only the process with this generation replies."""
+    """A liveness probe. Only the process with this node ID and generation acknowledges it."""
 
     sequence: Sequence64
     node: Node
@@ -199,7 +211,7 @@ class Ping(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Ack(Struct, frozen=True, array_like=True, tag=2):
-    """The process has received the ping with this sequence. Sent by itself, or by a helper for it."""
+    """The acknowledgement of a Ping, sent by the probed process or relayed by a helper."""
 
     sequence: Sequence64
     node: Node
@@ -207,9 +219,10 @@ class Ack(Struct, frozen=True, array_like=True, tag=2):
 
 
 class PingRequest(Struct, frozen=True, array_like=True, tag=3):
-    """Asks a helper to ping a member (SWIM's ping-req). The helper sends a Nack if it gets no ack within `patience_ms`.
+    """A request that a helper ping a member on the sender's behalf (SWIM's ping-req).
 
-    The sender sets this time, because a nack after the end of its period is useless.
+    patience_ms: how long the helper waits for an ack before it sends a Nack. The sender sets it, because a nack is useless
+        after the end of the sender's protocol period.
     """
 
     sequence: Sequence64
@@ -220,13 +233,13 @@ class PingRequest(Struct, frozen=True, array_like=True, tag=3):
 
 
 class Nack(Struct, frozen=True, array_like=True, tag=4):
-    """A helper got no ack. It shows that the prober's own connection works (Lifeguard)."""
+    """A helper's report that it received no ack, which shows that the prober's own network works (Lifeguard)."""
 
     sequence: Sequence64
 
 
 class DigestEntry(Struct, frozen=True, array_like=True):
-    """The identity and the state of one member. hints: the sequence of its newest hints."""
+    """The summary of one member in an anti-entropy digest. `hints` is the sequence number of its latest hints."""
 
     node: Node
     generation: Generation
@@ -236,7 +249,7 @@ class DigestEntry(Struct, frozen=True, array_like=True):
 
 
 class SyncRecord(Struct, frozen=True, array_like=True):
-    """Everything that a node knows of a member. age_ms: how long it has been in this state."""
+    """The full record of one member, as transferred by anti-entropy. `age_ms` is how long it has been in its state."""
 
     alive: Alive
     state: State
@@ -252,7 +265,10 @@ Names = Annotated[list[Node], Meta(max_length=RECORDS_MAX)]
 
 
 class SyncRequest(Struct, frozen=True, array_like=True, tag=9):
-    """Begins a comparison, with the hashes of the sender's buckets and its own record. known: how many members it knows."""
+    """The first message of an anti-entropy exchange, with the sender's own record and bucket hashes.
+
+    known: the number of members in the sender's table.
+    """
 
     sender: Alive
     hashes: Annotated[bytes, Meta(min_length=BUCKETS * BUCKET_HASH_BYTES, max_length=BUCKETS * BUCKET_HASH_BYTES)]
@@ -260,9 +276,11 @@ class SyncRequest(Struct, frozen=True, array_like=True, tag=9):
 
 
 class SyncReply(Struct, frozen=True, array_like=True, tag=10):
-    """The buckets that differ (a bit for each), with their entries. A node that knows no members gets all records at once.
+    """The response to a SyncRequest, with the digest entries of the buckets that differ.
 
-    more: not all records fit; ask again.
+    buckets: a bitmask of those buckets.
+    records: the full table, which is sent instead if the requester knows no members.
+    more: whether some records did not fit, in which case the requester syncs again.
     """
 
     buckets: Annotated[int, Meta(ge=0)]
@@ -272,14 +290,14 @@ class SyncReply(Struct, frozen=True, array_like=True, tag=10):
 
 
 class SyncDelta(Struct, frozen=True, array_like=True, tag=11):
-    """Ends a comparison: the records that are newer at the sender, and the members whose records it wants."""
+    """The last request of an anti-entropy exchange: the records that are newer on the sender, and the members that it wants."""
 
     records: Records
     wanted: Names
 
 
 class SyncRecords(Struct, frozen=True, array_like=True, tag=14):
-    """The records that a SyncDelta asked for."""
+    """The response to a SyncDelta, with the requested records."""
 
     records: Records
 
@@ -291,7 +309,7 @@ Message = Ping | Ack | PingRequest | Nack | Alive | Suspect | Dead | Left | Hint
 
 
 class Packet(Struct, frozen=True, array_like=True):
-    """The messages of one process."""
+    """A decoded gossip packet: a header that identifies the sending process, and its messages."""
 
     version: int
     version_min: int
@@ -303,7 +321,7 @@ class Packet(Struct, frozen=True, array_like=True):
 
 
 class _Envelope(Struct, frozen=True, array_like=True):
-    """A packet with encoded messages."""
+    """An outgoing gossip packet whose messages are already encoded."""
 
     version: int
     version_min: int
@@ -315,7 +333,7 @@ class _Envelope(Struct, frozen=True, array_like=True):
 
 
 class Refusal(enum.StrEnum):
-    """Why a packet or a message was refused. The values are the labels of the metric."""
+    """The reason why a gossip packet or message was rejected. The values are used as metric labels."""
 
     MALFORMED = "malformed"
     CHECKSUM_MISMATCH = "checksum_mismatch"
@@ -333,7 +351,7 @@ class Refusal(enum.StrEnum):
 
 
 class ForeignVersion(Struct, frozen=True):
-    """The versions of a sender whose packet this release cannot read. Reported to operators."""
+    """The protocol versions supported by a sender whose packet this release cannot read. They are reported to operators."""
 
     version_min: int
     version_max: int
@@ -346,7 +364,7 @@ _version_decoder = msgspec.msgpack.Decoder(list[msgspec.Raw])
 
 
 def cluster_tag(cluster_id: str) -> bytes:
-    """Eight bytes that identify the cluster in every packet."""
+    """Return the eight bytes that identify the cluster in every packet."""
     return hashlib.blake2b(cluster_id.encode(), digest_size=8).digest()
 
 
@@ -355,7 +373,7 @@ def encode_message(message: Message) -> bytes:
 
 
 def encode_packet(cluster: bytes, sender: NodeId, generation: int, messages: Sequence[bytes]) -> bytes:
-    """A packet with messages from `encode_message`."""
+    """Build a packet from messages encoded by `encode_message`."""
     envelope = _Envelope(
         VERSION, VERSION_MIN, VERSION_MAX, cluster, sender, generation, [msgspec.Raw(message) for message in messages]
     )
@@ -364,12 +382,15 @@ def encode_packet(cluster: bytes, sender: NodeId, generation: int, messages: Seq
 
 
 def packet_overhead(sender: NodeId) -> int:
-    """The largest size of a packet without its messages."""
+    """Return the maximum size of a packet, excluding its messages."""
     return _CHECKSUM.size + 1 + 3 + 10 + 2 + len(sender) + 9 + 3
 
 
 def decode(data: bytes, cluster: bytes, bytes_max: int) -> Packet | Refusal | ForeignVersion:
-    """Read a packet. Returns a Refusal for garbage and for other clusters, a ForeignVersion for other versions."""
+    """Decode a packet.
+
+    Returns a Refusal if it is invalid or from another cluster, and a ForeignVersion if it is unsupported.
+    """
     if len(data) > bytes_max:
         return Refusal.TOO_LARGE
     if len(data) <= _CHECKSUM.size:
@@ -389,7 +410,7 @@ def decode(data: bytes, cluster: bytes, bytes_max: int) -> Packet | Refusal | Fo
 
 
 def _why_undecodable(body: memoryview) -> Refusal | ForeignVersion:
-    """A packet of another version has only the first fields in common."""
+    """Distinguish a malformed packet from one of another version, using the leading fields that all versions share."""
     try:
         fields = _version_decoder.decode(body)
         version, low, high = (msgspec.msgpack.decode(field, type=int) for field in fields[:3])

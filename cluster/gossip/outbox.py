@@ -1,4 +1,4 @@
-"""Makes packets of the messages that are sent in a step, and adds news to each datagram."""
+"""Packet assembly for the messages that a step sends, with queued updates piggybacked on each datagram."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from cluster.gossip.messages import STREAM_BYTES_MAX, Message, encode_message, e
 from cluster.ids import NodeId
 
 REQUESTS_MAX: Final = 64
-"""How many stream requests may be open at a time."""
+"""The maximum number of outstanding stream requests."""
 
 
 class Outbox:
-    """Packs messages into packets of this node.
+    """A builder for this node's outgoing gossip packets, which collects them in the effects of the current step.
 
-    Invariant: no datagram exceeds PACKET_BYTES_MAX, no stream frame STREAM_BYTES_MAX.
+    Invariant: no datagram exceeds PACKET_BYTES_MAX, and no stream frame exceeds STREAM_BYTES_MAX.
     """
 
     __slots__ = ("_cluster", "_generation", "_last_request", "_news", "_node", "_room", "effects", "requests", "transmits_max")
@@ -25,7 +25,7 @@ class Outbox:
     def __init__(self, cluster: bytes, node: NodeId, generation: int, news: BroadcastQueue) -> None:
         self.effects = Effects()
         self.requests: dict[int, Endpoint] = {}
-        """The open stream requests, and their targets."""
+        """The target of each outstanding stream request."""
         self.transmits_max = 1
         self._cluster = cluster
         self._node = node
@@ -35,7 +35,7 @@ class Outbox:
         self._last_request = 0
 
     def reserve(self, size: int) -> None:
-        """Keep this many bytes of each datagram free."""
+        """Reserve this many bytes of each datagram."""
         self._room -= size
 
     def begin(self) -> Effects:
@@ -43,16 +43,16 @@ class Outbox:
         return self.effects
 
     def send(self, target: Endpoint, *messages: Message) -> None:
-        """Send a datagram with these messages and as much news as fits."""
+        """Send a datagram with these messages and as many queued updates as fit."""
         encoded = [encode_message(message) for message in messages]
         room = self._room - sum(map(len, encoded))
-        assert room >= 0, "single messages are bounded far below a packet"
+        assert room >= 0, "the messages must fit in one packet"
         encoded += self._news.take(room, self.transmits_max)
         if encoded:
             self.effects.datagrams.append((target, self._packet(encoded)))
 
     def request(self, target: Endpoint, message: Message) -> int:
-        """Open a stream. Returns its number; 0 if too many are open or the message is too large."""
+        """Send a request over a stream. Returns its ID, or 0 if too many are outstanding or the message is too large."""
         data = self._packet([encode_message(message)])
         if len(self.requests) >= REQUESTS_MAX or len(data) > STREAM_BYTES_MAX:
             return 0
@@ -62,7 +62,7 @@ class Outbox:
         return self._last_request
 
     def reply(self, stream: int, *messages: Message) -> None:
-        """Reply to a stream with one packet."""
+        """Respond to a stream request with one packet."""
         data = self._packet([encode_message(message) for message in messages])
         self.effects.replies.append(StreamReply(stream, data if len(data) <= STREAM_BYTES_MAX else b""))
 

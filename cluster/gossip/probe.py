@@ -1,13 +1,13 @@
-"""Probes members: a direct ping, then pings through helpers and over a stream, then an accusation.
+"""SWIM probes: a direct ping, then indirect and stream pings, and finally an accusation.
 
     start            ping the member
-    + timeout        no ack: ask k helpers to ping it, ping it over a stream, and ask whether the data path reaches it
-    + interval       still nothing: accuse it
+    + timeout        no ack: ask k helpers to ping it, ping it over a stream, and check the data path
+    + interval       still no ack: accuse it
 
-The timeout depends on the member's round trips. Interval and timeout grow when this node's local health is bad. If this process
-stood still during a probe, the probe accuses nobody.
+The timeout depends on the member's round-trip time. Both interval and timeout grow as this node's local health degrades. A
+probe during which this process stalled makes no accusation.
 
-An ack counts only for its (sequence, member, generation), and only from the member or from a helper that was asked.
+An ack counts only if it matches the probe's (sequence, member, generation) and comes from the member or a chosen helper.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ if TYPE_CHECKING:
     import random
 
 RELAY_MS_MAX: Final = 10_000
-"""The longest time that a helper waits for another node."""
+"""The maximum time that a helper waits for an ack."""
 RTT_UNKNOWN: Final = 0.25
-"""A round trip that was not measured yet counts as this part of the probe timeout."""
+"""The assumed round-trip time before the first measurement, as a fraction of the probe timeout."""
 RELAYS_MAX: Final = 1024
-"""How many pings for others a node has in flight. A further request gets a nack at once."""
+"""The maximum number of indirect pings that a helper has in flight. Further requests are nacked immediately."""
 
 
 class ProbeSchedule:
-    """Round robin over a shuffled list (SWIM, section 4.3): at most 2n - 1 periods between two probes of a member.
+    """A round-robin schedule over a shuffled member list, which visits each member within 2n - 1 periods (SWIM, section 4.3).
 
-    A new member gets a random place, so that not all nodes probe it at the same time.
+    A new member is inserted at a random position, so that nodes do not all probe it at the same time.
     """
 
     __slots__ = ("_listed", "_next", "_order", "_random")
@@ -55,7 +55,7 @@ class ProbeSchedule:
             self._order.insert(self._random.randint(0, len(self._order)), node)
 
     def take(self, count: int, wanted: Callable[[NodeId], bool]) -> list[NodeId]:
-        """Up to `count` different members. Those that are not `wanted` any more are dropped from the list."""
+        """Return the next `count` distinct members, or fewer. Members that are no longer `wanted` are dropped from the list."""
         taken: list[NodeId] = []
         for _ in range(len(self._order)):
             if len(taken) == count:
@@ -75,10 +75,11 @@ class ProbeSchedule:
 
 
 class Probe:
-    """A probe in progress.
+    """The state of a SWIM probe in progress.
 
-    deadline_ms: the end of the direct ping, later the end of the probe. paths: those that were tried without success.
-    stalled: this process stood still during the probe.
+    deadline_ms: when the direct ping times out, and after that when the whole probe does.
+    paths: the paths that have been tried without success.
+    stalled: whether this process stalled during the probe.
     """
 
     __slots__ = (
@@ -118,7 +119,7 @@ class Probe:
 
 
 class Relay:
-    """A ping for another node, `asker`. It gets the ack, or a nack when the time is up."""
+    """An indirect ping in flight on behalf of another node, `asker`, which is sent the ack or, on timeout, a nack."""
 
     __slots__ = ("asker", "deadline_ms", "generation", "node", "sequence")
 
@@ -131,7 +132,7 @@ class Relay:
 
 
 class Prober:
-    """Pings members and accuses those that do not answer. `Members` decides whether they are dead."""
+    """SWIM's failure detector, which pings members and accuses unresponsive ones. `Members` decides when they are dead."""
 
     __slots__ = (
         "_config",
@@ -153,7 +154,7 @@ class Prober:
         self, members: Members, health: LocalHealth, outbox: Outbox, config: GossipConfig, source: random.Random, now_ms: int
     ) -> None:
         self.failed = 0
-        """How many probes ended with an accusation."""
+        """The number of probes that ended in an accusation."""
         self._members = members
         self._health = health
         self._outbox = outbox
@@ -164,7 +165,7 @@ class Prober:
         self._probes: dict[int, Probe] = {}
         self._relays: dict[int, Relay] = {}
         self._streams: dict[int, tuple[NodeId, int]] = {}
-        """The process for each stream request of a probe. The probe may end before the request."""
+        """The (node, generation) that each stream ping targets. The request may outlive its probe."""
         self._period_ms = now_ms + source.randrange(config.probe_interval_ms)
         self._remind_ms: int | None = None
 
@@ -179,13 +180,13 @@ class Prober:
         self._schedule.add(node)
 
     def postpone(self, stalled_ms: int) -> None:
-        """This process stood still. Extend all probes, because acks may be waiting unread."""
+        """Extend all probes after a process stall, because acks may be waiting unread."""
         for probe in self._probes.values():
             probe.postpone(stalled_ms)
 
     @property
     def early_ms(self) -> int:
-        """The earliest time for the next period if the process is awake anyway."""
+        """The earliest start of the next period if the process is already awake."""
         return self._period_ms - self._config.early_ms
 
     def tick(self, now_ms: int, *, awake: bool = False) -> None:
@@ -204,9 +205,9 @@ class Prober:
             self._remind_suspects(now_ms)
 
     def _remind_suspects(self, now_ms: int) -> None:
-        """Send each suspect that this node accuses its accusation again, so that a lost packet does not keep it from refuting.
+        """Resend this node's accusations to their suspects, so that a lost packet does not keep a suspect from refuting.
 
-        Only accusers do this, and each suspect has few, so many failures at once do not cause a flood of packets.
+        Only accusers do this, and each suspect has few, so a mass failure does not cause a packet storm.
         """
         own = self._members.own.node
         accused = [member for member in self._members.suspects() if member.suspicion and own in member.suspicion.accusers]
@@ -221,7 +222,7 @@ class Prober:
             return
         for node in self._schedule.take(self._members.profile.probes_per_period(self._members.size), self._is_live):
             member = self._members.get(node)
-            assert member is not None, "the schedule was just asked for live members"
+            assert member is not None, "the schedule must return only live members"
             if self._is_heard(member, now_ms):
                 continue
             member.reach.probed_ms = now_ms
@@ -231,7 +232,7 @@ class Prober:
             self._ping(endpoint_of(member), self._sequence, member)
 
     def _is_heard(self, member: Member, now_ms: int) -> bool:
-        """Whether a probe is unnecessary now: the data path reaches the member, and the last probe was recent."""
+        """Whether the probe can be skipped because the data path reaches the member and the last probe was recent."""
         undoubted = member.reach.data and member.state is State.ALIVE and not self._health.score
         return (
             bool(undoubted) and now_ms - member.reach.probed_ms < self._config.probe_interval_ms_heard - self._config.early_ms
@@ -239,7 +240,7 @@ class Prober:
 
     def _ping(self, target: Endpoint, sequence: int, member: Member) -> None:
         ping = Ping(sequence, member.alive.node, member.alive.generation)
-        if member.state is State.SUSPECT:  # Lifeguard, buddy system: a suspect hears of its suspicion with the ping
+        if member.state is State.SUSPECT:  # Lifeguard's buddy system: the ping carries the accusation
             self._outbox.send(target, ping, accusation(member))
         else:
             self._outbox.send(target, ping)
@@ -275,7 +276,7 @@ class Prober:
         self._outbox.ask_data_path(probe.node)
 
     def _judge(self, probe: Probe, now_ms: int) -> None:
-        """No path gave an answer: accuse the member. Helpers that sent no nack either lower this node's local health."""
+        """Accuse a member that responded on no path. Each helper that sent no nack degrades this node's local health."""
         if probe.stalled:
             return
         missing = len(probe.helpers) - len(probe.nacks)
@@ -288,14 +289,14 @@ class Prober:
         self._remind_ms = now_ms
 
     def on_stream_ended(self, request: int, *, answered: bool) -> None:
-        """A stream request has ended, perhaps one of a probe."""
+        """Record the outcome of a stream request if it belonged to a probe."""
         asked = self._streams.pop(request, None)
         member = self._members.get(asked[0]) if asked is not None else None
         if asked is not None and member is not None and member.alive.generation == asked[1]:
             member.reach.stream = answered
 
     def on_data_path(self, node: NodeId, generation: int, works: bool) -> None:
-        """Whether the data path reaches this process. If so, its probe is answered."""
+        """Record whether the data path reaches a process. If it does, probes of it in the indirect phase succeed."""
         member = self._members.get(node)
         if member is None or member.alive.generation != generation:
             return
@@ -313,7 +314,7 @@ class Prober:
             self._outbox.send(source, self._members.own)
 
     def answer_to(self, ping: Ping) -> Ack | None:
-        """The ack for a ping; None if it is for another node or an earlier process of this one."""
+        """Return the ack for a ping, or None if the ping is for another node or generation."""
         own = self._members.own
         if (ping.node, ping.generation) == (own.node, own.generation):
             return Ack(ping.sequence, own.node, own.generation)

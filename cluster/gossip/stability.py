@@ -1,8 +1,8 @@
-"""Publishes changes of membership in groups ("cuts"), and delays the return of members that flap.
+"""Batching of membership changes into cuts, and flap damping.
 
-Every published change may move replicas, which is expensive. When a rack fails, its nodes are declared dead one by one within
-some tens of milliseconds, and are published in one cut (compare Rapid, Suresh et al., ATC 2018). A member that dies and returns
-repeatedly is published as up only after a hold-down time that doubles with each death. Deaths are never delayed by it.
+Every published change may trigger expensive replica moves. When a rack fails, its nodes are declared dead one by one within
+tens of milliseconds, and are published in a single cut (compare Rapid, Suresh et al., ATC 2018). A member that repeatedly dies
+and returns is published as up only after a hold-down time that doubles with each death. Damping never delays a death.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from cluster.gossip.messages import State
 from cluster.ids import NodeId
 
 QUIET_MS: Final = 100
-"""A cut is published when no further change came for this long,"""
+"""A cut is published once no further change has arrived for this long."""
 BATCH_MS_MAX: Final = 500
-"""and at the latest this long after its first change."""
+"""The maximum delay between the first change of a cut and its publication."""
 HOLD_FIRST_MS: Final = 2_000
-"""The hold-down time after the second death that still counts; it doubles with each further one."""
+"""The hold-down time after a member's second recent death. It doubles with each further death."""
 HOLD_MS_MAX: Final = 300_000
 FLAP_FORGIVEN_MS: Final = 120_000
-"""After each such time without a death, one death less counts."""
+"""Each period of this length without a death cancels one earlier death."""
 
 
 class _Flaps:
-    """The deaths of a member that still count."""
+    """A decaying count of a member's recent deaths, which determines its hold-down time."""
 
     __slots__ = ("deaths", "last_ms")
 
@@ -45,10 +45,12 @@ class _Flaps:
 
 
 class StabilityFilter:
-    """The published state of each member: ALIVE, DEAD or LEFT. Suspects count as alive.
+    """A filter that batches membership changes and damps flapping before they are published.
 
-    Invariant: it differs from this node's opinion only for members in `_pending`, which wait for the next cut, and in `_held`,
-    which wait for the end of their hold-down.
+    published: the published state of each member: ALIVE, DEAD or LEFT. Suspects count as alive.
+
+    Invariant: the published state differs from this node's view only for members in `_pending`, which wait for the next cut,
+    and in `_held`, which wait for their hold-down to end.
     """
 
     __slots__ = ("_first_ms", "_flaps", "_held", "_last_ms", "_number", "_pending", "published")
@@ -63,7 +65,7 @@ class StabilityFilter:
         self._number = 0
 
     def hear(self, node: NodeId, state: State, now_ms: int) -> None:
-        """The opinion of a member has changed to this state."""
+        """Record that a member has entered this state."""
         published = self.published.get(node)
         if state is State.DEAD:
             self._flaps.setdefault(node, _Flaps()).died(now_ms)
@@ -88,7 +90,7 @@ class StabilityFilter:
             known.pop(node, None)
 
     def deadline_ms(self) -> int | None:
-        """When the next change may be published; None if nothing waits."""
+        """Return when the next change can be published, or None if no change is waiting."""
         due_ms = min(self._held.values(), default=None)
         if not self._pending:
             return due_ms
@@ -99,7 +101,7 @@ class StabilityFilter:
         return min(self._last_ms + QUIET_MS, self._first_ms + BATCH_MS_MAX)
 
     def publish(self, now_ms: int, view_of: Callable[[NodeId], MemberView | None]) -> Cut | None:
-        """The cut that is due now, if any."""
+        """Return the cut that is due now, if any."""
         if not (self._pending or self._held):
             return None
         due = [node for node, until_ms in self._held.items() if until_ms <= now_ms]

@@ -1,7 +1,7 @@
-"""How long a suspect has time to refute. Confirmations by other accusers shorten it (Lifeguard, section IV-B).
+"""The suspicion timer, which confirmations from other accusers shorten (Lifeguard, section IV-B).
 
-If members are in several zones, accusers from one zone count once. A rack that lost its uplink has many accusers with one
-common cause. If all members are in one zone, each accuser counts.
+If members span several zones, accusers in the same zone count once, because a rack that loses its uplink produces many accusers
+with a common cause. If all members are in one zone, each accuser counts.
 """
 
 from __future__ import annotations
@@ -17,13 +17,14 @@ NEVER_MS: Final = 1 << 62
 
 
 class Suspicion:
-    """The timer of one suspicion, against one identity of a member.
+    """The timer within which one identity of a suspected member must refute the suspicion or be declared dead.
 
-    Every node that hears of a suspicion has its own timer. So the suspect is declared dead even if its accuser dies.
+    Every node that learns of a suspicion runs its own timer, so the suspect is declared dead even if its accuser dies.
 
-    expected: how many more accusers are useful. Invariants: there are at most ACCUSERS_MAX accusers. The timeout is between
-    min_ms and max_ms, or infinite while too few accusers agree. Only `postpone`, and members that could confirm, move the
-    deadline later.
+    expected: the number of additional accusers that can shorten the timeout.
+
+    Invariants: there are at most ACCUSERS_MAX accusers. The timeout is between min_ms and max_ms, or infinite while too few
+    accusers agree. Only `postpone` or a change in the members that could confirm can extend the deadline.
     """
 
     __slots__ = ("_agreed_ms", "_expected", "_max_ms", "_min_ms", "_start_ms", "_zones", "accusers", "deadline_ms")
@@ -33,13 +34,13 @@ class Suspicion:
     ) -> None:
         assert 0 < min_ms <= max_ms
         self.accusers: dict[NodeId, Accuser] = {}
-        """In the order in which this node heard of them."""
+        """The accusers, in the order in which this node learned of them."""
         self.deadline_ms = NEVER_MS
-        """When the member counts as dead, as of the last `weigh`."""
+        """When the member will be declared dead, as of the last call to `weigh`."""
         self._zones: dict[NodeId, str] = {}
         self._start_ms = now_ms
         self._agreed_ms = now_ms
-        """When this node heard of the second accuser."""
+        """When this node learned of the second accuser."""
         self._min_ms = min_ms
         self._max_ms = max_ms
         self._expected = expected
@@ -47,7 +48,7 @@ class Suspicion:
         assert self.accusers, "a suspicion has an accuser"
 
     def confirm(self, accusers: Iterable[tuple[Accuser, str]], now_ms: int) -> bool:
-        """Add accusers with their zones. True if one is new and counts; then the others should hear of it too."""
+        """Add accusers with their zones. Returns True if a new one was counted, in which case the caller rebroadcasts."""
         fresh = False
         for accuser, zone in accusers:
             if accuser.node not in self.accusers and self._make_room(zone):
@@ -59,7 +60,9 @@ class Suspicion:
         return fresh
 
     def _make_room(self, zone: str) -> bool:
-        """Whether there is room for an accuser. One from a new zone replaces one whose zone has another accuser."""
+        """Whether an accuser can be added. If the set is full, one from a new zone evicts one that shares its zone with
+        another.
+        """
         if len(self.accusers) < min(ACCUSERS_MAX, self._expected + 1):
             return True
         if zone in self._zones.values():
@@ -71,11 +74,12 @@ class Suspicion:
         return second is not None
 
     def weigh(self, *, zones: int, expected: int, agreement: int) -> None:
-        """Set the deadline from the members that could confirm now.
+        """Recompute the deadline from the members that could currently confirm the suspicion.
 
-        zones: how many zones they are in. expected: how many confirmations reduce the timeout to the shortest.
-        agreement: how many accusers are needed at least. The timeout begins when they agree: the first one may have been wrong,
-        and the suspect may have failed only now.
+        zones: the number of zones that they span.
+        expected: the number of confirmations that reduce the timeout to its minimum.
+        agreement: the minimum number of accusers. The timer starts only when they agree, because the first accuser may have
+            been wrong and the suspect may have failed only later.
         """
         confirmations = len(self.accusers) - 1
         if zones > 1:
@@ -94,7 +98,7 @@ class Suspicion:
         return max(self._min_ms, int(self._max_ms - (self._max_ms - self._min_ms) * shrink))
 
     def postpone(self, stalled_ms: int) -> None:
-        """This process did not run for this long, and could not have heard a refutation."""
+        """Extend the timer by a process stall, during which no refutation could be received."""
         self._start_ms += stalled_ms
         self._agreed_ms += stalled_ms
         if self.deadline_ms != NEVER_MS:

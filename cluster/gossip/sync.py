@@ -1,11 +1,12 @@
-"""Compares the member tables of two nodes (anti-entropy). The cost depends on the differences.
+"""Anti-entropy between the member tables of two nodes, at a cost proportional to their differences.
 
-A table has 64 buckets, by a hash of the node id, and each bucket has a hash of its content. The first node sends these hashes.
-The second one replies with the entries of the buckets that differ. Then the first sends what is newer there and asks for what
-it lacks. This repairs lost news, joins many nodes at once, and brings the two sides of a healed partition together.
+A table is divided into 64 buckets by a hash of the node ID, and each bucket has a hash of its contents. The initiator sends
+these hashes, and the peer responds with the entries of the buckets that differ. The initiator then sends its newer records and
+requests those that it is missing. This repairs lost updates, speeds up mass joins, and reunites the two sides of a healed
+partition.
 
-A node tells others of a dead member for only half of the time that it remembers it, together with the age of the death.
-Otherwise two nodes would remind each other of it for ever.
+A node shares a tombstone, together with its age, for only half of the retention period. Otherwise two nodes could keep
+reintroducing it to each other indefinitely.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def open_comparison(members: Members) -> SyncRequest:
 
 
 def reply_to(members: Members, request: SyncRequest, now_ms: int) -> SyncReply:
-    """Reply to the hashes of another table."""
+    """Build the response to another table's bucket hashes."""
     if request.known == 0:
         records, more = _bounded([_own_record(members), *(_record(m, now_ms) for m in members if m.taught)])
         return SyncReply(0, [], records, more)
@@ -41,7 +42,7 @@ def reply_to(members: Members, request: SyncRequest, now_ms: int) -> SyncReply:
 
 
 def entries(members: Members, buckets: int) -> list[DigestEntry]:
-    """The entries in these buckets (a bit for each), this node included."""
+    """Return the digest entries in the buckets of a bitmask, including this node's own."""
     if not buckets:
         return []
     found = [_entry(member) for member in members if member.taught and buckets >> bucket_of(member.alive.node) & 1]
@@ -53,7 +54,7 @@ def entries(members: Members, buckets: int) -> list[DigestEntry]:
 
 
 def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
-    """The records that are newer here, and the members that are newer there, in the buckets of a reply."""
+    """Compare the buckets of a reply, and return the records that are newer here and the members that are newer on the peer."""
     known = {entry.node: (entry.generation, entry.incarnation, entry.state, entry.hints) for entry in reply.entries}
     records, wanted = [], []
     own = _own_record(members)
@@ -76,7 +77,7 @@ def compare(members: Members, reply: SyncReply, now_ms: int) -> SyncDelta:
 
 
 def answer(members: Members, wanted: Iterable[NodeId], now_ms: int) -> list[SyncRecord]:
-    """The wanted records, as far as this node has them and tells others of them."""
+    """Return the requested records that this node has and still shares."""
     records = []
     for node in dict.fromkeys(wanted):
         if node == members.own.node:

@@ -1,7 +1,7 @@
-"""Decides when to compare tables, and with which node: after joining, after changes, regularly, and with missing nodes.
+"""The anti-entropy schedule: a node syncs after joining, after changes, periodically, and with missing nodes.
 
-Dead members and missing seeds are tried as long as they are remembered. Otherwise the two sides of a long partition would stay
-apart until a restart. They are tried one at a time, with growing pauses, so this costs little.
+Dead members and missing seeds are retried for as long as they are remembered. Otherwise the two sides of a long partition would
+stay apart until a restart. They are retried one at a time with exponential backoff, so the cost is low.
 """
 
 from __future__ import annotations
@@ -24,32 +24,34 @@ if TYPE_CHECKING:
 
 JOIN_RETRY_FIRST_MS: Final = 250
 SYNCS_AFTER_CHANGE: Final = 5
-"""After a change of membership, the time to the next comparison starts at sync interval / 2^this and doubles. In a small
-cluster, news may have been sent often enough before all nodes have met."""
+"""After a membership change, the sync interval drops by a factor of 2^this and then doubles back. In a small cluster, an update
+may reach its transmit limit before all nodes have discovered each other.
+"""
 HEAL_INTERVAL_MS: Final = 1_000
-"""At most one immediate comparison in this time with members that came back: after a partition, hundreds may."""
+"""The minimum interval between immediate syncs with returning members, of which there may be hundreds after a partition."""
 
 DOUBLINGS_TO_INTERVAL: Final = 4
-"""The first pause is reconnect interval / 2^this, and doubles. Nodes that start together may first form separate groups, which
-should meet soon."""
+"""The backoff starts at the reconnect interval / 2^this. Nodes that start together may first form separate groups, which should
+merge quickly.
+"""
 
 
 class Reconnects:
-    """When to try each missing node again. Only the targets of the last `take` are remembered."""
+    """The backoff state for reconnecting to dead members and missing seeds. Only the targets of the last `take` are tracked."""
 
     __slots__ = ("_config", "_tries")
 
     def __init__(self, config: GossipConfig) -> None:
         self._config = config
         self._tries: dict[Endpoint, tuple[int, int]] = {}
-        """For each target: when it is due, and the pause after that."""
+        """For each target, the time of the next attempt and the delay after it."""
 
     @property
     def first_ms(self) -> int:
         return max(1, self._config.reconnect_interval_ms >> DOUBLINGS_TO_INTERVAL)
 
     def take(self, targets: Iterable[Endpoint], now_ms: int) -> Endpoint | None:
-        """The target that is due for the longest time, or None."""
+        """Return the most overdue target, or None if none is due."""
         self._tries = {target: self._tries.get(target, (now_ms, self.first_ms)) for target in targets}
         if not self._tries:
             return None
@@ -61,14 +63,14 @@ class Reconnects:
         return target
 
     def wait_ms(self, now_ms: int) -> int:
-        """The time until the next attempt."""
+        """Return the time until the next attempt."""
         if not self._tries:
             return self._config.reconnect_interval_ms
         return max(self.first_ms, min(due_ms for due_ms, _ in self._tries.values()) - now_ms)
 
 
 class SyncSchedule:
-    """Starts comparisons. deadline_ms: when the next one is due."""
+    """The scheduler that starts anti-entropy syncs and reconnection attempts. `deadline_ms` is when the next one is due."""
 
     __slots__ = (
         "_at_seed",
@@ -112,7 +114,7 @@ class SyncSchedule:
         return min(self._sync_ms, self._reconnect_ms)
 
     def set_seeds(self, seeds: tuple[Endpoint, ...], now_ms: int) -> None:
-        """Look for other nodes at these addresses from now on. A node that has met nobody yet tries one soon."""
+        """Replace the seed addresses. A node that knows no live member tries one of them soon."""
         self._seeds = seeds
         self._at_seed.clear()
         if not self._members.live():
@@ -120,7 +122,7 @@ class SyncSchedule:
             self._sync_ms = min(self._sync_ms, now_ms + JOIN_RETRY_FIRST_MS)
 
     def changed(self, change: MemberChange, now_ms: int) -> None:
-        """A member is new, died or came back: compare sooner, and at once with one that came back."""
+        """Sync sooner after a member joins, dies or returns, and immediately with a member that returns."""
         before, after = change.before, change.member.state
         if before is None or State.DEAD in (before, after):
             self._doublings = 0
@@ -150,7 +152,7 @@ class SyncSchedule:
             self._reconnect_ms = now_ms + self._jittered(self._reconnects.wait_ms(now_ms))
 
     def _reconnect(self, now_ms: int) -> None:
-        """Try one missing node. A dead member also gets a datagram, because only its streams may be broken."""
+        """Try to reach one missing node. A dead member is also sent a datagram, in case only streams to it are broken."""
         if self._members.leaving:
             return
         dead = {endpoint_of(member): member for member in self._members.dead()}
@@ -162,7 +164,7 @@ class SyncSchedule:
         self.compare_with(target)
 
     def compare_with(self, target: Endpoint) -> None:
-        """Start a comparison now."""
+        """Start a sync with `target` now."""
         if not self._members.leaving:
             self._outbox.request(target, open_comparison(self._members))
 
@@ -171,7 +173,7 @@ class SyncSchedule:
         return [seed for seed in self._seeds if seed != own and not self._is_present(seed)]
 
     def _is_present(self, seed: Endpoint) -> bool:
-        """Whether a live member has this address. The last one found there is checked first, to avoid a search."""
+        """Whether a live member has this address. The last match is checked first to avoid a scan."""
         member = self._members.get(self._at_seed[seed]) if seed in self._at_seed else None
         if member is not None and endpoint_of(member) == seed:
             return member.state <= State.SUSPECT
