@@ -1,21 +1,21 @@
-"""Sockets between nodes: frames of the data path, and datagrams and streams of gossip.
+"""The network transport between nodes: frames on the data path, and datagrams and streams for gossip.
 
-Nothing here decides anything about the cluster. A lost connection is reported as evidence to the layers above.
+This package makes no decisions about the cluster. It reports a lost connection to the layers above as evidence.
 
-| file | what it does |
+| module | purpose |
 |---|---|
-| `peer.py` | the interface of the transport, as the node uses it; begin here |
-| `peer_wire.py` | bytes on the wire: framing and handshake |
-| `compression.py` | compresses large frames |
-| `tcp.py` | the transport over TCP |
-| `tcp_outbound.py` | connections that this node dials, for what it sends |
-| `dialling.py` | connects to the first address of a host that answers |
-| `tcp_inbound.py` | connections that peers dial, for what it receives |
-| `tcp_local.py` | what all these connections share |
-| `tcp_packets.py` | what the kernel has counted of one of them |
-| `delayed_links.py` | for chaos tests of a staging cluster: lets connections be late for a while |
-| `authentication.py` | in a secure cluster: whether the other side is the node that it says it is |
-| `tcp_tls.py` | TLS on these connections |
-| `introduction.py` | request and response of a node that joins |
-| `gossip.py` | sockets and timer of the gossip core |
+| `peer.py` | the transport interface that the node uses; start here |
+| `peer_wire.py` | the wire format: framing and handshake |
+| `compression.py` | compression of large frames |
+| `tcp.py` | the TCP implementation of the transport |
+| `tcp_outbound.py` | outbound connections, over which this node sends |
+| `dialling.py` | connecting to a host with several addresses |
+| `tcp_inbound.py` | inbound connections, over which this node receives |
+| `tcp_local.py` | the state that all connections share |
+| `tcp_packets.py` | the kernel's packet counters for a connection |
+| `delayed_links.py` | delay injection for chaos tests on a staging cluster |
+| `authentication.py` | peer authentication in a secure cluster |
+| `tcp_tls.py` | TLS for peer connections |
+| `introduction.py` | the join request and its response |
+| `gossip.py` | the sockets and timer that drive the gossip state machine |
 """

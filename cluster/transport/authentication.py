@@ -1,8 +1,8 @@
-"""Judges whether the other side of a connection is the node that it says it is. Only a secure cluster has this.
+"""Peer authentication in a secure cluster: verifies that the remote end of a connection is the node that it claims to be.
 
-A certificate of the cluster's authority shows that its owner has the secrets of the cluster. The registry knows which key
-belongs to which node, so it takes more than the secrets to pose as a registered node. And a node that was away while the
-secrets were replaced can come back, because its key still counts.
+A certificate from the cluster's certificate authority (CA) proves that its holder has the cluster secrets. The node registry
+also binds each node to a key, so the secrets alone are not enough to impersonate a registered node. A node that was offline
+during a secret rotation can still rejoin, because its registered key remains valid.
 """
 
 from __future__ import annotations
@@ -18,11 +18,15 @@ from cluster.transport.tcp_tls import TlsTransport
 
 
 class PeerAuthenticator:
-    """contexts: TLS with this node's certificate; new ones count for new connections. key_of: the fingerprint of a node's
-    registered key; b"" if none is registered yet, and then any key with a certificate of the present authority will do.
-    distrusted: nodes that were stolen. unaware: whether this node may not know yet that one was. Until it does, only the
-    present authority counts, which no thief knows. refused: is told the name, address and reason of who did not prove to be a
-    node.
+    """An authenticator that sets up TLS on peer connections and checks each certificate against the node registry.
+
+    contexts: the TLS contexts with this node's certificate. Replacing them affects only new connections.
+    key_of: returns the fingerprint of a node's registered key, or b"" if it has none yet. In that case, any key with a
+        certificate from the current CA is accepted.
+    distrusted: returns the nodes that are known to be compromised.
+    unaware: returns whether this node may have missed such a compromise. Until it has caught up, it accepts only certificates
+        from the current CA, whose key no compromised node has.
+    refused: called with the name, address and reason when a peer fails to authenticate.
     """
 
     def __init__(
@@ -42,15 +46,15 @@ class PeerAuthenticator:
         self.refused = refused
 
     def accept(self, transport: asyncio.Transport) -> TlsTransport:
-        """TLS for a connection that the other side dialled."""
+        """Wrap an inbound connection in TLS."""
         return TlsTransport(transport, self.contexts.accepting, server_side=True, read=self._read)
 
     def dial(self, transport: asyncio.Transport) -> TlsTransport:
-        """TLS for a connection that this node dialled."""
+        """Wrap an outbound connection in TLS."""
         return TlsTransport(transport, self.contexts.dialling, server_side=False, read=self._read)
 
     def judge(self, shown: Proof | None, node: str) -> Refusal | None:
-        """Why the owner of a certificate is not `node`; None if it is. shown: what the certificate proves, None without one."""
+        """Return why a peer fails to authenticate as `node`, or None if it succeeds. `shown` is None without a certificate."""
         if shown is None or not shown.uri.startswith(self._nodes) or (not shown.current and self._unaware()):
             return Refusal.UNPROVEN
         known = self._key_of(NodeId(node))
@@ -59,7 +63,7 @@ class PeerAuthenticator:
         return Refusal.WRONG_KEY if known or shown.current else Refusal.UNPROVEN
 
     def is_node(self, certificate_der: bytes) -> bool:
-        """Whether this is the certificate of a node that can be believed, whichever it is."""
+        """Whether this certificate belongs to any trusted node of the cluster."""
         shown = self._read(certificate_der)
         if shown is None:
             return False
@@ -71,10 +75,12 @@ class PeerAuthenticator:
 
     @staticmethod
     def describe(shown: Proof | None) -> str:
-        """What the other side has shown, for logs."""
-        return f"it shows {shown.uri} with the key {shown.key.hex()}" if shown is not None else "it shows no certificate"
+        """Describe the peer's certificate for logs."""
+        return (
+            f"peer presented {shown.uri} with key {shown.key.hex()}" if shown is not None else "peer presented no certificate"
+        )
 
     @property
     def authority_pem(self) -> str:
-        """The certificate of the cluster's authority."""
+        """The cluster's CA certificate."""
         return self.contexts.authority.decode()

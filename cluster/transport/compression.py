@@ -1,7 +1,7 @@
-"""Compresses large frames between nodes with Zstandard at its fastest level: snapshots, history, and what a follower lacks.
+"""Compression of large peer frames (snapshots, history and log catch-up) with Zstandard at its fastest level.
 
-The frames of a busy leader stay smaller than BYTES_MIN. Compressing them would cost more time than a fast network needs for
-them (`python -m chaos.bench.frames`).
+A busy leader's regular frames stay below BYTES_MIN, where compression would take longer than sending them over a fast network
+(`python -m chaos.bench.frames`).
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ import zstandard
 
 BYTES_MIN: Final = 128 * 1024
 BYTES_MAX: Final = 1_200_000
-"""Larger frames are sent as they are, because compressing one would hold up the event loop. The largest part of a log or of a
-snapshot fits.
+"""Larger frames are sent uncompressed, because compressing them would block the event loop. The largest log or snapshot chunk
+is within this limit.
 """
 _compressor = zstandard.ZstdCompressor(level=1)
 _decompressor = zstandard.ZstdDecompressor()
 
 
 def compress(frame: bytes) -> bytes | None:
-    """A frame of at least BYTES_MIN in fewer bytes; None if it is sent as it is."""
+    """Compress a frame of at least BYTES_MIN. Returns None if it is too large or does not shrink."""
     if len(frame) > BYTES_MAX:
         return None
     compressed = _compressor.compress(frame)
@@ -28,7 +28,7 @@ def compress(frame: bytes) -> bytes | None:
 
 
 def decompress(data: bytes) -> bytes | None:
-    """The frame that was compressed; None for anything else. Allocates at most BYTES_MAX."""
+    """Decompress a frame, allocating at most BYTES_MAX. Returns None if the data is invalid."""
     try:
         if not 1 <= zstandard.get_frame_parameters(data).content_size <= BYTES_MAX:
             return None

@@ -1,4 +1,4 @@
-"""Connects to a host that may have several addresses, of which some do not answer."""
+"""Connection setup for a host with several addresses, some of which may be unresponsive."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ T = TypeVar("T")
 
 
 async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, int], Awaitable[T]]) -> T:
-    """What `connect` returns for the first address of the host that answers.
+    """Call `connect` for each address of the host in turn, and return the first successful result.
 
-    Each address gets its share of the time that is left. A silent one would otherwise use up all of it, with every dial. Raises
-    ConnectionRefusedError if all addresses refused, else another OSError; also TimeoutError and those for unknown names.
+    Each address gets an equal share of the remaining time, so that an unresponsive one cannot use up the timeout on every dial.
+    Raises ConnectionRefusedError if all addresses refused, and otherwise another OSError, such as TimeoutError or a name
+    resolution error.
     """
     loop = asyncio.get_running_loop()
     until_s = loop.time() + timeout_ms / 1000
     addresses = await addresses_of(host, port)
-    failure = OSError(f"{host} has no address")
+    failure = OSError(f"{host} resolves to no address")
     for left, address in zip(range(len(addresses), 0, -1), addresses, strict=True):
         try:
             async with asyncio.timeout((until_s - loop.time()) / left):
@@ -32,8 +33,9 @@ async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, 
 
 
 async def addresses_of(host: str, port: int) -> list[tuple[str, int]]:
-    """The addresses of a host, in the order to dial them. An IP address needs no resolver thread. Raises OSError for an
-    unknown name.
+    """Resolve a host to its addresses, in dialing order. Raises OSError for an unknown name.
+
+    An IP address is returned directly, without using a resolver thread.
     """
     try:
         ipaddress.ip_address(host)

@@ -1,12 +1,12 @@
-"""Sockets, clock and timer for the gossip core. Datagrams go over UDP, larger packets and probes of the stream path over TCP.
+"""The sockets, clock and timer that drive the gossip state machine. Datagrams use UDP; syncs and stream probes use TCP.
 
-Both listen on the same port number. A stream carries one request and one response, each a length (u32, little-endian) and a
-packet. A response of length 0 means that there is none. In a secure cluster datagrams and packets are sealed
-(`cluster.security.sealing`); what is not is dropped before the core sees it.
+Both listen on the same port number. A stream carries one request and one response, each a length (u32, little-endian) followed
+by a packet. A length of 0 means that there is no response. In a secure cluster, all packets are encrypted and authenticated
+(`cluster.security.sealing`), and those that fail verification never reach the state machine.
 
-All decisions are made by the core, which accepts any bytes. Host names are resolved in the background. Until a name is
-resolved, datagrams to it are dropped; gossip tolerates lost datagrams. So are datagrams to an IP address of the other family:
-a node has one UDP socket. Streams still reach such a node.
+The state machine makes all decisions and accepts arbitrary bytes. Host names are resolved in the background, and datagrams to a
+name that is not resolved yet are dropped, which gossip tolerates. Datagrams to an IP address of the other family are dropped
+too, because a node has only one UDP socket. Streams still reach such a node.
 """
 
 from __future__ import annotations
@@ -52,19 +52,19 @@ if TYPE_CHECKING:
     from cluster.security.sealing import Seal
 
 STREAM_TIMEOUT_MS: Final = 2_000
-"""From connecting, or accepting, to the end of a stream."""
+"""The maximum lifetime of a stream, counted from connecting or accepting."""
 STREAMS_ACCEPTED_MAX: Final = 128
-"""Inbound streams at one time. Further ones are closed without an answer: after a partition many nodes compare their
-members.
+"""The maximum number of concurrent inbound streams, since many nodes sync after a partition. Further streams are closed without
+a response.
 """
 RESOLVED_MS: Final = 30_000
-"""How long the address of a host name is used before the name is resolved again."""
+"""How long a resolved address is cached."""
 RESOLVED_MAX: Final = 4096
 FOREVER_MS: Final = 1 << 62
-"""Until when an IP address is valid, which needs no resolving."""
+"""The cache expiry time for a literal IP address, which never needs resolving."""
 LEAVE_MS_MAX: Final = 1_000
 FOREIGN_VERSIONS_LOGGED_MAX: Final = 16
-"""Ranges of versions of other releases that are logged, each once."""
+"""The maximum number of unsupported version ranges that are logged, once each."""
 OWN_VERSIONS: Final = (VERSION_MIN, VERSION_MAX)
 
 _LENGTH = struct.Struct("<I")
@@ -72,13 +72,13 @@ _log = logging.getLogger(__name__)
 
 
 def clock_ms() -> int:
-    """The clock of the running loop, which the core must be built with."""
+    """Return the running event loop's time, which is the clock that the gossip state machine must use."""
     return int(asyncio.get_running_loop().time() * 1000)
 
 
 @dataclass(slots=True)
 class GossipCounters:
-    """Totals since start. What the core refused is in `Gossip.refusals`."""
+    """Gossip traffic counters since startup. Messages that the state machine rejected are counted in `Gossip.refusals`."""
 
     datagrams_sent: int = 0
     bytes_sent: int = 0
@@ -90,12 +90,14 @@ class GossipCounters:
 
 
 class GossipTransport:
-    """One gossip core on real sockets. Not thread safe.
+    """A driver that runs the gossip state machine on UDP and TCP sockets. Not thread-safe.
 
-    core: built with `clock_ms()` as its time. host, port: where to listen, for datagrams and streams. on_changes: called with
-    changed opinions after the step that changed them; may call back into this object. on_cut: called with each change of the
-    published view. data_path: a node's boot generation on the data path, and whether that reaches it now; None if the data path
-    does not know the node. seal: with it everything is sealed, and only what is sealed is heard.
+    core: the state machine, which must use `clock_ms()` as its clock.
+    host, port: the listen address for both datagrams and streams.
+    on_changes: called with the member changes after each step that has any. It may call back into this object.
+    on_cut: called with each batch of changes to the published view.
+    data_path: returns a node's boot generation on the data path and whether it is reachable there, or None if it is unknown.
+    seal: if set, encrypts all outgoing packets and drops incoming ones that fail authentication.
     """
 
     def __init__(
@@ -129,12 +131,12 @@ class GossipTransport:
         self._armed_ms = -1
         self._tasks: set[asyncio.Task[None]] = set()
         self._streams: dict[int, tuple[asyncio.StreamWriter, bytes]] = {}
-        """The streams that are being answered, with the nonce of their question; that is empty in a plain cluster."""
+        """The open inbound streams, each with the nonce of its request. The nonce is empty in a plain cluster."""
         self._last_stream = 0
         self._resolver = _Resolver()
 
     async def start(self) -> None:
-        """Listen and begin. Raises OSError if an address is taken; nothing is left running then."""
+        """Start listening and gossiping. Raises OSError if the address is in use, leaving nothing running."""
         assert self._server is None, "started twice"
         sock = await bind_udp(self.host, self.port)
         self._resolver.family = sock.family
@@ -147,7 +149,7 @@ class GossipTransport:
         self.step(Tick())
 
     async def stop(self) -> None:
-        """Close everything, without telling the other nodes. Nothing is called afterwards."""
+        """Close all sockets without notifying other nodes. No callback runs afterwards."""
         server, self._server = self._server, None
         if self._timer is not None:
             self._timer.cancel()
@@ -167,8 +169,9 @@ class GossipTransport:
             await server.wait_closed()
 
     async def leave(self) -> None:
-        """Tell the other nodes that this one leaves, and wait until the message was passed on, LEAVE_MS_MAX at most. Do not
-        wait when no other node is left: all may stop at the same time. Call `stop` next.
+        """Announce that this node is leaving, and wait up to LEAVE_MS_MAX for the update to spread. Call `stop` next.
+
+        The wait ends if no other live node remains, because all nodes may be stopping at the same time.
         """
         self.step(Leave())
         until_ms = clock_ms() + LEAVE_MS_MAX
@@ -177,12 +180,12 @@ class GossipTransport:
             await asyncio.sleep(0.02)
 
     def awake(self) -> None:
-        """Do work that is due soon, because the process is awake now: see `Awake`."""
+        """Do work that is due soon while the process is already awake (see `Awake`)."""
         if self._server is not None and self.core.early_ms <= clock_ms():
             self.step(Awake())
 
     def set_hints(self, hints: bytes) -> None:
-        """Gossip new hints. Raises TooLarge; nothing was changed."""
+        """Gossip new hints. Raises TooLarge, without changing any state, if they are too long."""
         self.step(SetHints(hints))
 
     def set_load(self, load: Load) -> None:
@@ -190,15 +193,15 @@ class GossipTransport:
         self.step(SetLoad(load))
 
     def set_seeds(self, seeds: Iterable[Endpoint]) -> None:
-        """Look for other nodes at these addresses."""
+        """Replace the seed addresses."""
         self.step(SetSeeds(tuple(seeds)))
 
     def remove(self, nodes: Iterable[NodeId], members_epoch: int) -> None:
-        """These nodes were removed from the cluster. members_epoch: of the registry that says so."""
+        """Report nodes that were removed from the cluster, as of version `members_epoch` of the node registry."""
         self.step(Removed(tuple(nodes), members_epoch))
 
     def step(self, event: Event) -> None:
-        """Give the core an event and carry out its effects. Does nothing after `stop`."""
+        """Step the state machine with an event and carry out its effects. Does nothing after `stop`."""
         if self._server is None:
             return
         effects = self.core.step(event, clock_ms())
@@ -226,7 +229,7 @@ class GossipTransport:
             self._foreign.add(effects.foreign)
             low, high = effects.foreign.version_min, effects.foreign.version_max
             _log.warning(
-                "gossip: somebody speaks versions %(low)d to %(high)d, this release reads %(own_low)d to %(own_high)d",
+                "a peer uses gossip versions %(low)d to %(high)d, but this release supports %(own_low)d to %(own_high)d",
                 log_event("gossip_version_unknown", low=low, high=high, own_low=OWN_VERSIONS[0], own_high=OWN_VERSIONS[1]),
             )
         for node in effects.data_paths:
@@ -265,13 +268,13 @@ class GossipTransport:
         if opened is not None:
             self.step(Datagram(source, opened))
 
-    # -- seals -------------------------------------------------------------------------------------------------------
+    # -- encryption --------------------------------------------------------------------------------------------------
 
     def _sealed(self, data: bytes, question: bytes = b"") -> bytes:
         return data if self._seal is None else self._seal.seal(data, question)
 
     def _opened(self, data: bytes, source: object, question: bytes = b"") -> bytes | None:
-        """What another node sent; None if it is dropped. The first drop for each reason is logged."""
+        """Decrypt a packet, or return None if it is dropped. The first drop for each reason is logged."""
         if self._seal is None:
             return data
         opened = self._seal.open(data, question)
@@ -281,7 +284,7 @@ class GossipTransport:
                 level = logging.WARNING if reason.needs_attention else logging.INFO
                 _log.log(
                     level,
-                    "gossip from %(source)s is dropped: %(reason)s; more of this is only counted",
+                    "dropped gossip from %(source)s: %(reason)s; further drops for this reason are counted but not logged",
                     log_event("gossip_dropped", source=source, reason=reason),
                 )
         return opened
@@ -302,7 +305,8 @@ class GossipTransport:
                     writer.transport.abort()
         except (OSError, ValueError, TimeoutError, asyncio.IncompleteReadError) as error:
             _log.debug(
-                "gossip stream to %(target)s: %(why)r", log_event("gossip_stream_failed", target=request.target, why=error)
+                "gossip stream to %(target)s failed: %(why)r",
+                log_event("gossip_stream_failed", target=request.target, why=error),
             )
         if data and self._seal is not None:
             data = self._opened(data, request.target, self._seal.nonce_of(question))
@@ -328,22 +332,24 @@ class GossipTransport:
                 question = await _read_frame(reader, self._stream_bytes_max)
                 data = self._opened(question, source)
                 if data is None:
-                    raise ValueError("not sealed by this cluster")
+                    raise ValueError("the packet failed authentication")
                 if self._seal is not None:
                     self._streams[stream] = (writer, self._seal.nonce_of(question))
                 self.step(StreamRequested(stream, data))
                 await writer.drain()
-                await reader.read(1)  # until the other side closes
+                await reader.read(1)  # wait for the peer to close
         except (OSError, ValueError, TimeoutError, asyncio.IncompleteReadError) as error:
             self.counters.streams_refused += 1
-            _log.debug("gossip stream from %(source)s: %(why)r", log_event("gossip_stream_failed", source=source, why=error))
+            _log.debug(
+                "gossip stream from %(source)s failed: %(why)r", log_event("gossip_stream_failed", source=source, why=error)
+            )
         finally:
             self._streams.pop(stream, None)
             writer.transport.abort()
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """Passes datagrams to the transport. ICMP errors are ignored: the core detects failures by itself."""
+    """The UDP protocol that passes datagrams to `GossipTransport`. It ignores ICMP errors, since gossip detects failures."""
 
     def __init__(self, owner: GossipTransport) -> None:
         self._owner = owner
@@ -353,7 +359,7 @@ class _Datagrams(asyncio.DatagramProtocol):
 
 
 class _Resolver:
-    """Resolves host names in the background, and keeps their addresses."""
+    """A cache of gossip host addresses that resolves names in the background."""
 
     __slots__ = ("_known", "family", "tasks")
 
@@ -361,10 +367,10 @@ class _Resolver:
         self.family: int = socket.AF_INET
         self.tasks: set[asyncio.Task[None]] = set()
         self._known: dict[str, tuple[str | None, int]] = {}
-        """Host -> (address, time until which it is valid). The address is None while it is not known."""
+        """Host -> (address, expiry time). The address is None until it is resolved."""
 
     def address(self, host: str) -> str | None:
-        """Where datagrams for this host go; None if it is not known, or the socket cannot send there."""
+        """Return the IP address for datagrams to this host, or None if it is unresolved or of the wrong family."""
         known = self._known.get(host)
         if known is not None and known[1] > clock_ms():
             return known[0]
@@ -386,14 +392,14 @@ class _Resolver:
         try:
             found = await asyncio.get_running_loop().getaddrinfo(host, 0, family=self.family, type=socket.SOCK_DGRAM)
         except (OSError, ValueError) as error:
-            _log.info("gossip host %(host)s: %(why)s", log_event("gossip_host_unknown", host=host, why=error))
+            _log.info("cannot resolve gossip host %(host)s: %(why)s", log_event("gossip_host_unknown", host=host, why=error))
             self._known[host] = (former, clock_ms() + STREAM_TIMEOUT_MS)
             return
         self._known[host] = (cast(str, found[0][4][0]), clock_ms() + RESOLVED_MS)
 
 
 async def bind_udp(host: str, port: int) -> socket.socket:
-    """A socket for the datagrams of a node. Raises OSError if the address is taken."""
+    """Bind a node's UDP gossip socket. Raises OSError if the address is in use."""
     found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
     family, kind, protocol, _, address = found[0]
     sock = socket.socket(family, kind, protocol)
@@ -407,7 +413,7 @@ async def bind_udp(host: str, port: int) -> socket.socket:
 
 
 def _family_of(host: str) -> int | None:
-    """The address family of an IP address; None for a host name."""
+    """Return the address family of an IP address, or None for a host name."""
     try:
         version = ipaddress.ip_address(host).version
     except ValueError:
@@ -416,8 +422,8 @@ def _family_of(host: str) -> int | None:
 
 
 async def _read_frame(reader: asyncio.StreamReader, bytes_max: int) -> bytes:
-    """One length-prefixed frame. Raises ValueError if it announces more than that."""
+    """Read one length-prefixed frame. Raises ValueError if its length exceeds `bytes_max`."""
     (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
     if length > bytes_max:
-        raise ValueError(f"frame of {length} bytes")
+        raise ValueError(f"frame of {length} bytes is too large")
     return await reader.readexactly(length)

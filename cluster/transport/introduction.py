@@ -1,13 +1,15 @@
-"""Introduction of a node that joins a cluster or has new addresses: one request and one response at the peer port of any node.
+"""The introduction protocol, by which a node joins a cluster or reports new addresses.
 
-    joining node : Introduction          opens the connection, where a peer would send its Hello
+It consists of one request and one response on the peer port of any node:
+
+    joining node : Introduction          sent first on the connection, in place of a Hello
     other node   : Introduced, and closes
 
-In a plain cluster whoever reaches this port can speak as a node anyway. In a secure one only nodes that have proved themselves,
-or were invited, get more than a refusal. Gateways, which clients reach, do not answer introductions.
+In a plain cluster, any process that can reach this port can already act as a node. A secure cluster rejects all callers except
+authenticated or invited nodes. Gateways, which clients can reach, do not accept introductions.
 
-Invariant: this module changes nothing. The node decides (`cluster.node.membership.join_server`), and a refusal names the
-failure.
+Invariant: this module changes no cluster state. `cluster.node.membership.join_server` handles the request, and a rejection
+carries its reason.
 """
 
 from __future__ import annotations
@@ -43,16 +45,20 @@ from cluster.transport.peer_wire import (
 from cluster.transport.tcp_local import reason_of
 
 INTRODUCTION_TIMEOUT_MS: Final = 15_000
-"""From dialling to the response, which waits for the system shard. That may be electing a leader."""
+"""The timeout from dialing to the response.
+
+It allows for a leader election in the system shard, which the response waits for.
+"""
 DIAL_TIMEOUT_MS: Final = 2_000
 
 
 class Introduced(Struct, frozen=True, array_like=True):
-    """The answer to an Introduction.
+    """The response to a node's request to join the cluster or update its addresses (Introduction).
 
-    decisions: those of the cluster, with the registration of the node that asked. wall_ms: the clock of the node that
-    answers. failure: why it refuses; the other fields are empty then. secrets: those of the cluster, for a node that lacks
-    them; release 0.1 ignores them.
+    metadata: the cluster metadata, including the requester's registration.
+    wall_ms: the responder's wall clock.
+    failure: the reason for a rejection, in which case the other fields are empty.
+    secrets: the cluster secrets, if the requester does not have them. Release 0.1 ignores this field.
     """
 
     cluster_id: str
@@ -68,16 +74,16 @@ NOT_INVITED: Final = Introduced(
     b"",
     0,
     "",
-    failure_of(InvitationInvalid("this cluster is secure, and the node came without an invitation: moot node invite")),
+    failure_of(InvitationInvalid("joining a secure cluster requires an invitation; create one with `moot node invite`")),
 )
-"""The answer of a secure cluster to a node that knows of no secrets, and so speaks without TLS."""
+"""A secure cluster's response to a node that has no secrets and therefore connects without TLS."""
 _decoder = msgspec.msgpack.Decoder(Introduced)
 IsNode = Callable[[bytes], bool]
-"""Whether a certificate (DER) that TLS has checked is one of a node."""
+"""Tests whether a certificate (DER) that TLS has verified belongs to a node."""
 
 
 def is_any_node(certificate_der: bytes) -> bool:
-    """Whether this is the certificate of a node, by the authorities that TLS trusts."""
+    """Whether this is a node certificate. Any CA that TLS trusts may have issued it."""
     from cluster.security.certificates import proof_of
 
     shown = proof_of(certificate_der)
@@ -85,7 +91,7 @@ def is_any_node(certificate_der: bytes) -> bool:
 
 
 def encode_introduced(answer: Introduced) -> bytes:
-    """The answer as a complete frame."""
+    """Encode the response as a complete frame."""
     payload = MAGIC + msgspec.msgpack.encode(answer)
     return frame_header(payload) + payload
 
@@ -97,34 +103,34 @@ async def introduce(
     tls: ssl.SSLContext | None = None,
     is_node: IsNode = is_any_node,
 ) -> tuple[Introduced, float]:
-    """Send an introduction. Returns the response, and how long it took in milliseconds.
+    """Send an introduction, and return the response and its latency in milliseconds.
 
-    tls: trusts the authorities of a secure cluster alone. Nothing is sent before the other side has proved to be a node.
-    Raises Unavailable when there is no response, or when that port is not for peers. The node may be registered then; sending
-    the introduction again is safe.
+    tls: a context that trusts only the cluster's CAs. Nothing is sent until the remote end has authenticated as a node.
+
+    Raises Unavailable if there is no response or the port is not a peer port. The node may have been registered anyway, and it
+    is safe to retry.
     """
-    assert tls is not None or not introduction.invitation, "the secret of an invitation is for nodes of the cluster only"
+    assert tls is not None or not introduction.invitation, "an invitation must not be sent without TLS"
     began = time.monotonic()
     frame = await _ask(host, port, introduction, tls, FRAME_BYTES_MAX, is_node)
     try:
         answer = _decoder.decode(memoryview(frame)[len(MAGIC) :])
     except UNDECODABLE:
-        raise Unavailable(f"{host}:{port} answers what this release does not understand") from None
+        raise Unavailable(f"{host}:{port} sent a response that this release cannot decode") from None
     return answer, (time.monotonic() - began) * 1000
 
 
 async def fetch_authority(host: str, port: int) -> bytes:
-    """The certificate of the authority of the cluster to which the node there belongs, PEM.
+    """Fetch the PEM certificate of the cluster's CA from a node, without sending any information about this node.
 
-    Anybody may answer, so compare it with the fingerprint in the invitation. Nothing about this node is sent. Raises
-    Unavailable.
+    The response is unauthenticated, so the caller must compare it with the fingerprint in the invitation. Raises Unavailable.
     """
     anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     anybody.check_hostname = False
     anybody.verify_mode = ssl.CERT_NONE
     answer = decode_opening(await _ask(host, port, AuthorityRequest(), anybody, HELLO_BYTES_MAX))
     if not isinstance(answer, Authority):
-        raise Unavailable(f"{host}:{port} does not tell the authority of its cluster")
+        raise Unavailable(f"{host}:{port} did not return its cluster's CA certificate")
     return answer.certificate.encode()
 
 
@@ -136,7 +142,7 @@ async def _ask(
     answer_bytes_max: int,
     is_node: IsNode = is_any_node,
 ) -> bytes:
-    """Dial, send one frame, and return the one that comes back. Raises Unavailable, caused by the SSLError if TLS failed."""
+    """Connect, send one frame and return the response. Raises Unavailable, chained to the SSLError if TLS failed."""
     where = f"{host}:{port}"
     try:
         async with asyncio.timeout(INTRODUCTION_TIMEOUT_MS / 1000):
@@ -147,24 +153,24 @@ async def _ask(
                 if tls is not None and tls.verify_mode is not ssl.CERT_NONE:
                     shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True) or b""
                     if not is_node(shown):
-                        raise ValueError("its certificate is not one of a node")
+                        raise ValueError("the peer's certificate is not a node certificate")
                 writer.write(encode_opening(question))
                 frame = await _read(reader, answer_bytes_max)
             finally:
                 writer.transport.abort()
     except TimeoutError:
-        raise Unavailable(f"{where} did not answer in time") from None
+        raise Unavailable(f"{where} did not respond in time") from None
     except ssl.SSLError as error:
         raise Unavailable(f"{where}: {reason_of(error)}") from error
     except (OSError, ValueError) as error:
         raise Unavailable(f"{where}: {error}") from None
     if frame is None or not frame.startswith(MAGIC):
-        raise Unavailable(f"{where} hung up; the address of a node here is that of its peer_port (7401 if not configured)")
+        raise Unavailable(f"{where} closed the connection; check that this is the node's peer_port (7401 by default)")
     return frame
 
 
 async def _read(reader: asyncio.StreamReader, frame_bytes_max: int) -> bytes | None:
-    """One frame; None if the other side closes before, or sends something else."""
+    """Read one frame. Returns None if the connection closes first or the data is not a valid frame."""
     decoder = FrameDecoder(frame_bytes_max)
     while decoder.failure is None:
         data = await reader.read(1 << 16)

@@ -1,16 +1,16 @@
 """The interface of the transport between nodes.
 
-A pair of nodes has three lanes with connections of their own, so that a heartbeat never waits behind a snapshot chunk. A frame
-is opaque bytes, made and read by the layers above.
+Traffic between two nodes is divided into three classes, called lanes. Each lane has its own connections, so a heartbeat never
+waits behind a snapshot chunk. Frames are opaque to the transport.
 
 Invariants, per (sender, receiver, lane):
-- frames arrive in the order in which `send` accepted them, each at most once, each whole (length and crc32 checked);
-- an accepted frame may be lost when its connection breaks. The transport never sends it again: Raft and the session protocol
-  repair losses, and only they know whether a repeat still makes sense;
-- memory is bounded by `LaneBounds` per lane; beyond that `send` refuses.
+- Frames arrive in the order in which `send` accepted them, at most once and intact (length and CRC32 are checked).
+- An accepted frame may be lost if its connection breaks. The transport never resends it: Raft and the session protocol recover
+  from loss, and only they know whether a retry is still useful.
+- `LaneBounds` limits the memory per lane. Beyond that limit, `send` rejects frames.
 
-The transport does not discover peers, retry frames, or declare a node dead. It reports ECONNREFUSED as evidence that the
-process is gone; Raft and gossip decide what follows.
+The transport does not discover peers, retry frames or declare a node dead. It reports ECONNREFUSED as evidence that a process
+has died, and Raft and gossip decide how to react.
 """
 
 from __future__ import annotations
@@ -23,12 +23,15 @@ from cluster.core.lanes import Lane
 from cluster.ids import NodeId
 
 FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The largest frame. A larger announced length ends the connection before anything is allocated for it."""
+"""The maximum frame size. A header with a larger length closes the connection before any memory is allocated."""
 
 
 @dataclass(frozen=True, slots=True)
 class LaneBounds:
-    """Bytes that may wait per peer and lane before `send` refuses. An empty lane takes one frame of any legal size."""
+    """The send buffer limits, in bytes per peer, of the three connection classes (lanes).
+
+    `send` rejects frames beyond the limit, but an empty buffer accepts one frame of any valid size.
+    """
 
     liveness_bytes_max: int = 1 * 1024 * 1024
     raft_bytes_max: int = 32 * 1024 * 1024
@@ -39,7 +42,7 @@ class LaneBounds:
 
 
 class Refusal(enum.StrEnum):
-    """Why a connection was ended. The value is the stable name in logs, counters and the handshake's answer."""
+    """The reason why a peer connection was closed. The values are stable names used in logs, counters and handshakes."""
 
     WRONG_CLUSTER = "wrong_cluster"
     WRONG_NODE = "wrong_node"
@@ -53,16 +56,16 @@ class Refusal(enum.StrEnum):
     TOO_MANY_CONNECTIONS = "too_many_connections"
     REMOVED = "removed"
     COPY = "copy"
-    """Another process with the same boot generation began earlier. Only a copied data directory gives two the same."""
+    """An older process has the same boot generation, which happens only if a data directory was copied."""
     UNPROVEN = "unproven"
-    """No certificate of the cluster shows that the other side is a node, or only one of the two has secrets."""
+    """The peer presented no valid node certificate for this cluster, or only one side has cluster secrets."""
     WRONG_KEY = "wrong_key"
-    """The other side is a node, but not the one that it says: the registry knows that one by another key."""
+    """The peer is a node, but not the one that it claims to be: that node is registered with a different key."""
 
 
 @dataclass(slots=True)
 class PeerCounters:
-    """Totals since start. `refusals` counts ended connections by reason, on either side."""
+    """Peer traffic counters since startup. `refusals` counts the connections that either side closed, by reason."""
 
     frames_sent: int = 0
     bytes_sent: int = 0
@@ -77,65 +80,68 @@ class PeerCounters:
 
 
 class PeerEvents(Protocol):
-    """What the node does with events. Called in the event loop's thread, never from inside `send`, never after `stop`."""
+    """The callbacks through which the peer transport reports to the node.
+
+    They run in the event loop's thread, never from inside `send` and never after `stop`.
+    """
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes) -> None:
-        """A whole frame. It may come before `on_connected`, because the two directions of a pair connect independently."""
+        """Deliver a complete frame. This may precede `on_connected`, because the two directions connect independently."""
 
     def on_connected(self, node: NodeId, boot_generation: int) -> None:
-        """Every lane to `node` is connected, all to the process of this boot generation. `send` is accepted from now on."""
+        """Report that every lane to `node` is connected to the process of this boot generation, so `send` accepts frames."""
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
-        """Evidence about `node`, at most once each between two `on_connected`.
+        """Report evidence that `node` has failed. Each kind is reported at most once between two calls to `on_connected`.
 
-        refused=False: a lane was lost after `on_connected`. The others may still work, and are used.
-        refused=True: no lane is connected, and a dial was answered with ECONNREFUSED: the host is there, the process is not.
-        This also comes, without a False before it, for a peer that was never reached.
+        refused=False: a lane was lost after `on_connected`. The other lanes may still work, and remain in use.
+        refused=True: no lane is connected and a dial failed with ECONNREFUSED, so the host is up but the process is not. This
+            is also reported, without a preceding False, for a peer that was never reached.
         """
 
     def on_barred(self, node: NodeId) -> None:
-        """`node` refuses connections of this one, because this one was removed from the cluster. Comes with every dial."""
+        """Report that `node` rejects this node because it was removed from the cluster. Called on every dial."""
 
     def on_replaced(self, node: NodeId) -> None:
-        """`node` refuses connections of this process, because another one has its name. Comes with every dial."""
+        """Report that `node` rejects this process because another process has its name. Called on every dial."""
 
 
 class PeerTransport(Protocol):
-    """Carries frames to and from peers. Not thread safe: every call but `send_now` comes from the event loop's thread."""
+    """A transport that carries frames between nodes. Every method except `send_now` must run in the event loop's thread."""
 
     async def start(self) -> None:
-        """Listen. Raises OSError if the address is taken; nothing is left running then."""
+        """Start listening. Raises OSError if the address is in use, leaving nothing running."""
 
     async def stop(self) -> None:
-        """Stop dialling, close every connection and the listener. No event is called afterwards."""
+        """Stop dialing, and close all connections and the listener. No callback runs afterwards."""
 
     def connect(self, node: NodeId, host: str, port: int) -> None:
-        """Keep a connection per lane to `node`: first retry after 50 ms, jittered growth to 1 s, without end.
+        """Maintain one connection per lane to `node`, retrying indefinitely with jittered backoff from 50 ms to 1 s.
 
-        A repeat with the same address does nothing; with another address the peer is dialled there from now on.
+        Calling it again with the same address has no effect. A different address replaces the old one.
         """
 
     def disconnect(self, node: NodeId) -> None:
-        """Stop dialling `node` and close the lanes to it, without an event. Unknown nodes are ignored."""
+        """Stop dialing `node` and close the lanes to it, without a callback. Unknown nodes are ignored."""
 
     def bar(self, node: NodeId) -> None:
-        """`disconnect`, and refuse connections of `node` from now on: it was removed from the cluster."""
+        """Fence a node that was removed from the cluster: disconnect it, and reject its connections from now on."""
 
     def send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:
-        """Queue a frame; never blocks.
+        """Queue a frame without blocking.
 
-        Returns False, with the frame dropped and counted, if the lane is not connected or its byte bound is reached.
-        Raises TooLarge if the frame is empty or longer than FRAME_BYTES_MAX; nothing was queued.
+        Returns False, and counts the frame as dropped, if the lane is not connected or its buffer is full. Raises TooLarge,
+        without queuing anything, if the frame is empty or longer than FRAME_BYTES_MAX.
         """
 
     def send_now(self, node: NodeId, lane: Lane, frame: bytes) -> None:
-        """Write a small frame at once. It is dropped if the lane is not connected or other frames wait there.
+        """Write a small frame immediately. It is dropped if the lane is not connected or has other frames queued.
 
-        May come from another thread, but only while the event loop's thread is in code that cannot touch this transport.
+        Another thread may call this, but only while the event loop's thread runs code that cannot touch this transport.
         """
 
     def flush(self) -> None:
-        """Write queued frames now, not at the end of this iteration of the event loop.
+        """Write queued frames now instead of at the end of this event loop iteration.
 
-        For callers that are about to block the loop, for example with an fsync.
+        Call it before blocking the loop, for example with an fsync.
         """

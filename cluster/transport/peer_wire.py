@@ -1,18 +1,18 @@
-"""The bytes between two nodes: framing, and the handshake that opens a connection.
+"""The wire format between nodes: framing and the connection handshake.
 
     frame     = length (u32) crc32 (u32) payload        little-endian, length = bytes of payload, 1..limit
-                COMPRESSED is added to the length of a compressed payload, which only peers of version 2 get
-    dialler   : Hello, then frames for as long as the connection lives
+                COMPRESSED is added to the length of a compressed payload, which requires peer version 2 or later
+    dialer    : Hello, then frames for the lifetime of the connection
     acceptor  : Hello or Refused, then nothing
 
-A node that joins, or whose address changed, opens with an Introduction instead (`introduction`). In a secure cluster all this
-is inside TLS (`tcp_tls`), and nothing is learned from a Hello before its sender has proved to be that node (`proof`).
+A node that joins, or whose address has changed, opens with an Introduction instead (`introduction`). In a secure cluster, all
+traffic uses TLS (`tcp_tls`), and a Hello is not trusted until its sender has authenticated as that node (`authentication`).
 
-Frames go one way only, from the node that dialled. So two nodes that dial each other at once need no tie-break, a retry never
-waits for the other side, a fault proxy can treat the directions separately, and each side gets its own ECONNREFUSED when the
-other's process is gone.
+Frames flow in one direction only, from the dialer. As a result, two nodes that dial each other concurrently need no tie-break,
+a retry never waits for the other side, a fault-injecting proxy can treat each direction separately, and each side gets its own
+ECONNREFUSED when the other's process dies.
 
-Invariant: no bytes from a socket raise an exception outside this module. A violation is returned as a `Refusal`.
+Invariant: invalid input from a socket never raises an exception out of this module. It is returned as a `Refusal`.
 """
 
 from __future__ import annotations
@@ -33,28 +33,29 @@ from cluster.transport.peer import Refusal
 MAGIC: Final = b"MOOTPEER"
 PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION_MAX: Final = 4
-"""The newest protocol version that this node speaks. Each version includes the earlier ones, so test for a feature with `>=`.
+"""The latest protocol version that this node supports. Each version includes the earlier ones, so test for a feature with `>=`.
 
 Version 2 (release 0.2) adds compressed frames, and the channels `join` and `access` of the system document.
 Version 3 (release 0.3) adds bundle format 3, and the commands that need `LIMITS_PROTOCOL_VERSION`.
 Version 4 (release 0.4) adds no messages. It identifies the nodes that can run code deployed by that release.
 """
 HELLO_BYTES_MAX: Final = 4096
-"""The largest frame that a peer may send before its Hello was accepted."""
+"""The largest frame that a peer may send before its Hello is accepted."""
 
 HEADER: Final = struct.Struct("<II")
 COMPRESSED: Final = 1 << 31
 
 
 def frame_header(frame: bytes, flag: int = 0) -> bytes:
-    """The eight bytes that go before `frame`. flag: COMPRESSED or 0."""
+    """Return the eight-byte header for `frame`. `flag` is COMPRESSED or 0."""
     return HEADER.pack(len(frame) | flag, zlib.crc32(frame))
 
 
 class FrameDecoder:
-    """Splits a byte stream into frames, and checks each. takes_compressed: set when the peer has said Hello.
+    """An incremental decoder that splits a byte stream into frames and validates each one.
 
-    `failure` is set at the first violation and stays; frames before it are still returned, none after it.
+    takes_compressed: whether compressed frames are allowed. It is set after the peer's Hello.
+    failure: the first protocol violation. Frames before it are still returned, but none after it.
     """
 
     __slots__ = ("_chunks", "_needed", "_waiting", "failure", "frame_bytes_max", "takes_compressed")
@@ -68,9 +69,9 @@ class FrameDecoder:
         self._needed = HEADER.size
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Add bytes from the socket. Returns the frames that are complete now.
+        """Add bytes from the socket, and return the frames that they complete.
 
-        Work is linear in the bytes received: an incomplete frame is joined once, when its last chunk is there.
+        The cost is linear in the bytes received, because a partial frame is joined only once, when its last chunk arrives.
         """
         if self.failure is not None:
             return []
@@ -121,13 +122,13 @@ class FrameDecoder:
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The sender, and the node that it means to reach.
+    """The handshake message on a peer connection, which identifies the sender and the node that it intends to reach.
 
-    version_min, version_max: protocol versions that the sender speaks; the highest common one is used.
-    boot_generation: rises with every start of the process; tells a restarted peer from a reconnecting one.
-    dial: rises with every dial of the sending process; of two connections for one lane the later dial counts.
-    process: tells apart processes with copies of one data directory. The one that began earlier has the lower value. Empty from
-        release 0.1, which ignores it.
+    version_min, version_max: the protocol versions that the sender supports. The highest common version is used.
+    boot_generation: increases with every process start, which distinguishes a restart from a reconnection.
+    dial: increases with every dial by the sending process. Of two connections for one lane, the later dial wins.
+    process: distinguishes processes that run on copies of one data directory. The older process has the lower value. Release
+        0.1 leaves it empty and ignores it.
     """
 
     version_min: int
@@ -142,24 +143,26 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The acceptor's answer instead of a Hello; it closes the connection after it."""
+    """A handshake rejection, which the acceptor sends instead of a Hello before it closes the connection."""
 
     refusal: str
 
 
 class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A node asks to join, or tells its current addresses.
+    """A node's request to join the cluster or to update its addresses.
 
-    cluster_id: as hexadecimal digits; empty for a node that joins. directory: the id of its data directory, likewise.
-    wall_ms: its clock when this was sent.
+    cluster_id: the cluster's ID in hexadecimal, or empty for a joining node.
+    directory: the ID of the node's data directory, in hexadecimal.
+    wall_ms: the sender's wall clock.
 
-    In a secure cluster also: key, the fingerprint of the node's own key as hexadecimal digits; invitation, the secret of the
-    one that it uses. client_address: `host:port` for clients, if that is not `host` and `client_port`.
+    Release 0.1 ignores the remaining fields:
 
-    starting: the node only asks whether it may start, because it is registered and no other process has its name.
-    secrets: the number of the cluster's secrets that it has. If they were replaced since, it gets the newest.
-
-    Release 0.1 ignores these fields.
+    key: in a secure cluster, the fingerprint of the node's key, in hexadecimal.
+    invitation: in a secure cluster, the secret of the invitation that the node uses.
+    client_address: the `host:port` for clients, if it differs from `host` and `client_port`.
+    starting: whether the node only asks for permission to start, which requires that it is registered and that no other process
+        has its name.
+    secrets: the version number of the node's cluster secrets. If they have been rotated, the response carries the latest.
     """
 
     version_min: int
@@ -183,11 +186,11 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class AuthorityRequest(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Somebody with an invitation asks for the certificate of the cluster's authority. It says nothing about the sender."""
+    """An anonymous request for the cluster's CA certificate, sent by the holder of an invitation."""
 
 
 class Authority(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The answer. certificate: PEM."""
+    """The response to an AuthorityRequest, with the cluster's CA certificate in PEM format."""
 
     certificate: str
 
@@ -198,14 +201,14 @@ _decoder: msgspec.msgpack.Decoder[Opening] = msgspec.msgpack.Decoder(Opening)
 
 
 def encode_opening(message: Opening) -> bytes:
-    """A handshake message as a complete frame, header included."""
+    """Encode a handshake message as a complete frame, including the header."""
     payload = MAGIC + _encoder.encode(message)
-    assert len(payload) <= HELLO_BYTES_MAX, "node and cluster names are bounded far below this"
+    assert len(payload) <= HELLO_BYTES_MAX, "a handshake message must fit in HELLO_BYTES_MAX"
     return frame_header(payload) + payload
 
 
 def decode_opening(frame: bytes) -> Opening | Refusal:
-    """Read a handshake message; garbage gives Refusal.MALFORMED."""
+    """Decode a handshake message. Returns Refusal.MALFORMED for invalid input."""
     if not frame.startswith(MAGIC):
         return Refusal.MALFORMED
     try:
@@ -215,13 +218,14 @@ def decode_opening(frame: bytes) -> Opening | Refusal:
 
 
 def is_tls(data: bytes) -> bool:
-    """Whether the first bytes of a connection are TLS. As the length of a frame they would be too large for an opening."""
+    """Whether a connection starts with a TLS record. Read as a frame length, these bytes would be too large for a handshake."""
     return data[:1] == b"\x16" and data[1:2] in (b"", b"\x03") and data[2:3] != b"\0"
 
 
 def check_hello(hello: Hello, *, cluster_id: str, own_node: NodeId, version_min: int = PROTOCOL_VERSION_MIN) -> Refusal | None:
-    """Why a Hello is refused; None if it is not. Versions come first, because other fields may mean something else in
-    another one. version_min: the lowest that is accepted.
+    """Return the reason to reject a Hello, or None. `version_min` is the lowest accepted protocol version.
+
+    Versions are checked first, because other fields may have a different meaning in another version.
     """
     if hello.version_max < version_min or hello.version_min > PROTOCOL_VERSION_MAX:
         return Refusal.VERSION_MISMATCH

@@ -1,11 +1,11 @@
-"""Frames between nodes over TCP, in a secure cluster inside TLS.
+"""The peer transport over TCP, with TLS in a secure cluster.
 
-A node sends over connections that it dialled, one per lane, and receives over those that its peers dialled (`peer_wire` says
-why). A peer's Hello on an inbound connection shows that the peer is up, so this node dials it at once. It also shows a restart,
-so connections to the earlier process are closed at once.
+A node sends over outbound connections, one per lane, and receives over inbound ones (`peer_wire` explains why). A Hello on an
+inbound connection shows that the peer is up, so this node dials it immediately. It also reveals a restart, in which case
+connections to the previous process are closed immediately.
 
-Cost: one write per connection and flush; no coroutine, task or lock per frame. Each lane has one task, which only dials. Works
-on asyncio's own loop and on uvloop.
+Each flush costs one write per connection, and a frame needs no coroutine, task or lock. Each lane has one task, which only
+dials. The transport works with both asyncio's event loop and uvloop.
 """
 
 from __future__ import annotations
@@ -31,13 +31,16 @@ if TYPE_CHECKING:
 
 
 class TcpPeerTransport:
-    """The `PeerTransport` of `peer` over TCP.
+    """The TCP implementation of `PeerTransport`, which carries frames between nodes.
 
-    cluster_id, node, boot_generation: sent to every peer; a peer of another cluster is refused. host, port: where to listen;
-    port 0 takes a free one, and `port` is that one after `start`. source: randomness for the jitter of retries.
-    on_introduction: answers nodes that introduce themselves; without it their connections are closed. proof: with it all
-    connections have TLS, and each side proves which node it is. process: see `Hello.process`. inbound_max: connections that
-    others have dialled. delayed_links: with it links may fail on purpose.
+    cluster_id, node, boot_generation: this node's identity, which is sent to every peer. Peers of other clusters are rejected.
+    host, port: the listen address. Port 0 selects a free port, which `port` holds after `start`.
+    source: the randomness for retry jitter.
+    on_introduction: the handler for join requests. Without it, their connections are closed.
+    proof: if set, all connections use TLS with mutual authentication.
+    process: the value of `Hello.process`.
+    inbound_max: the maximum number of inbound connections.
+    delayed_links: if set, enables delay injection.
     """
 
     def __init__(
@@ -72,28 +75,28 @@ class TcpPeerTransport:
 
     @property
     def versions(self) -> Mapping[NodeId, int]:
-        """The highest protocol version that each connected peer speaks."""
+        """The highest protocol version that each connected peer supports."""
         return {node: link.peer_version for node, link in self._links.items() if link.peer_version}
 
     def version_of(self, node: NodeId) -> int:
-        """The highest protocol version that a peer speaks; 0 while it is not connected."""
+        """Return the highest protocol version that a peer supports, or 0 while it is not connected."""
         link = self._links.get(node)
         return link.peer_version if link is not None else 0
 
     @property
     def refusals(self) -> Mapping[NodeId, str]:
-        """Peers that do not go with this node, and why, as long as they are not connected."""
+        """The reason for each peer that cannot connect because it is incompatible with this node."""
         return {node: link.refusal for node, link in self._links.items() if link.refusal}
 
     def require_version(self, version: int) -> None:
-        """Refuse peers that do not speak this protocol version, also those that are connected now."""
+        """Reject peers that do not support this protocol version, including those already connected."""
         self._local.version_min = max(version, self._local.version_min)
         self._inbound.close_versions_below(version)
         for link in self._links.values():
             link.drop_versions_below(version)
 
     async def start(self) -> None:
-        """See `PeerTransport.start`."""
+        """Start listening, and dial the known peers."""
         assert self._server is None, "started twice"
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(self._inbound.accept, self.host, self.port, backlog=128)
@@ -103,7 +106,7 @@ class TcpPeerTransport:
             link.start()
 
     async def stop(self) -> None:
-        """See `PeerTransport.stop`. Frames already handed to the kernel may still arrive."""
+        """Close all connections and the listener. Frames already passed to the kernel may still arrive."""
         self._local.running = False
         server, self._server = self._server, None
         if server is not None:
@@ -115,7 +118,7 @@ class TcpPeerTransport:
             await server.wait_closed()
 
     def connect(self, node: NodeId, host: str, port: int) -> None:
-        """See `PeerTransport.connect`."""
+        """Maintain one connection per lane to `node` at this address."""
         assert node != self._local.node, "a node does not dial itself"
         link = self._links.get(node)
         if link is not None:
@@ -126,22 +129,22 @@ class TcpPeerTransport:
             link.start()
 
     def disconnect(self, node: NodeId) -> None:
-        """See `PeerTransport.disconnect`."""
+        """Stop dialing `node` and close the lanes to it."""
         link = self._links.pop(node, None)
         if link is not None:
             link.cancel()
 
     def bar(self, node: NodeId) -> None:
-        """See `PeerTransport.bar`."""
+        """Disconnect a removed node, and reject its connections from now on."""
         self._local.barred.add(node)
         self.disconnect(node)
         self._inbound.close_peer(node)
 
     def send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:
-        """See `PeerTransport.send`."""
+        """Queue a frame without blocking, as specified by `PeerTransport.send`."""
         size = len(frame)
         if not 1 <= size <= FRAME_BYTES_MAX:
-            raise TooLarge(f"a peer frame has 1 to {FRAME_BYTES_MAX} bytes, not {size}")
+            raise TooLarge(f"a peer frame must be 1 to {FRAME_BYTES_MAX} bytes, not {size}")
         link = self._links.get(node)
         connection = link.lanes[lane].connection if link is not None else None
         if connection is None:
@@ -150,24 +153,24 @@ class TcpPeerTransport:
         return connection.send(frame, size)
 
     def send_now(self, node: NodeId, lane: Lane, frame: bytes) -> None:
-        """See `PeerTransport.send_now`."""
+        """Write a small frame immediately, as specified by `PeerTransport.send_now`."""
         link = self._links.get(node)
         connection = link.lanes[lane].connection if link is not None else None
         if connection is not None:
             connection.send_now(frame)
 
     def flush(self) -> None:
-        """See `PeerTransport.flush`."""
+        """Write all queued frames now."""
         self._local.flush()
 
     def queued_bytes(self, node: NodeId, lane: Lane) -> int:
-        """Bytes that `send` accepted for this lane and the kernel has not taken yet; 0 when not connected."""
+        """Return the bytes queued on this lane that the kernel has not accepted yet, or 0 if it is not connected."""
         link = self._links.get(node)
         connection = link.lanes[lane].connection if link is not None else None
         return connection.queued_bytes() if connection is not None else 0
 
     def take_packets(self) -> Mapping[NodeId, Packets]:
-        """The packets that went to each connected peer since the last call."""
+        """Return the packet counts for each connected peer since the last call."""
         taken: dict[NodeId, Packets] = {}
         for node, link in self._links.items():
             for lane in link.lanes:

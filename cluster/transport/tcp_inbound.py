@@ -1,9 +1,9 @@
-"""Inbound TCP connections: checks the Hello of a peer, then delivers its frames.
+"""Inbound TCP connections, which validate a peer's Hello and then deliver its frames.
 
 Invariants:
-- of a peer's connections for one lane, only the latest dial of its latest process delivers frames. So frames of a lane stay in
-  order across reconnects, and nothing from an earlier process is delivered;
-- in a secure cluster nothing is learned from a Hello, and no frame is delivered, before the peer has proved itself.
+- For each peer and lane, only the latest dial of the latest process delivers frames. Frames therefore stay in order across
+  reconnects, and none from an earlier process is delivered.
+- In a secure cluster, a Hello changes no state and no frame is delivered until the peer has authenticated.
 """
 
 from __future__ import annotations
@@ -39,22 +39,26 @@ if TYPE_CHECKING:
 
 INBOUND_CONNECTIONS_MAX: Final = 1024
 SILENCE_MS: Final = 1_000
-"""With too many connections, one that has not said who it is for so long gives way to a new one, so that peers get in."""
+"""At the connection limit, a new connection evicts one that has not identified itself for this long, so peers can still
+connect.
+"""
 INTRODUCTIONS_MAX: Final = 16
-"""Introductions that are answered at one time. Connections of further nodes are closed, and they ask again. In a secure cluster
-half of this is kept for nodes with a certificate."""
+"""The maximum number of concurrent introductions. Further connections are closed, and their nodes retry. In a secure cluster,
+half are reserved for nodes with a certificate.
+"""
 NAME_LOGGED_MAX: Final = 64
 OnIntroduction = Callable[[Introduction, "Proof | None"], Awaitable[Introduced]]
-"""Answers an introduction. It is given what the certificate of the caller proves; None without one, as in a plain cluster."""
+"""The handler for introductions. It receives the caller's certified identity, or None without a certificate."""
 
 _log = logging.getLogger(__name__)
 
 
 class InboundConnections:
-    """All inbound connections of this node, and the current one of each (peer, lane).
+    """The table of this node's inbound peer connections, which tracks the current one for each (peer, lane).
 
-    on_admitted: called after each accepted Hello with the peer, the lane, and whether the peer's process is a new one.
-    on_introduction: answers nodes that introduce themselves. connections_max: at most INBOUND_CONNECTIONS_MAX.
+    on_admitted: called after each accepted Hello with the peer, the lane, and whether the peer's process is new.
+    on_introduction: the handler for join requests.
+    connections_max: the connection limit, which is capped at INBOUND_CONNECTIONS_MAX.
     """
 
     def __init__(
@@ -69,7 +73,7 @@ class InboundConnections:
         self._introductions: set[asyncio.Task[None]] = set()
         self._on_admitted = on_admitted
         self._accepted: dict[Inbound, float] = {}
-        """When each connection was accepted, the oldest first."""
+        """The time at which each connection was accepted, oldest first."""
         self._connections_max = connections_max
         self._current: dict[tuple[NodeId, Lane], Inbound] = {}
 
@@ -77,7 +81,7 @@ class InboundConnections:
         return Inbound(self)
 
     def connected(self) -> set[tuple[NodeId, Lane]]:
-        """The (peer, lane) pairs that are connected to this node."""
+        """Return the (peer, lane) pairs that are connected to this node."""
         return set(self._current)
 
     def abort_all(self) -> None:
@@ -87,20 +91,20 @@ class InboundConnections:
             inbound.abort()
 
     def close_peer(self, node: NodeId) -> None:
-        """Close all connections of a peer."""
+        """Close all inbound connections from a peer."""
         for lane in Lane:
             current = self._current.get((node, lane))
             if current is not None:
                 current.abort()
 
     def close_versions_below(self, version: int) -> None:
-        """Close the connections of peers that do not speak this protocol version."""
+        """Close the connections of peers that do not support this protocol version."""
         for current in list(self._current.values()):
             if current.peer_version < version:
                 current.abort()
 
     def answer_introduction(self, inbound: Inbound, introduction: Introduction) -> bool:
-        """Answer an introduction in the background. Returns False if nothing answers here, or too many are being answered."""
+        """Handle an introduction in the background. Returns False if there is no handler or too many are in progress."""
         stranger = self.local.proof is not None and inbound.shown is None
         room = INTRODUCTIONS_MAX // 2 if stranger else INTRODUCTIONS_MAX
         if self._on_introduction is None or len(self._introductions) >= room:
@@ -111,7 +115,7 @@ class InboundConnections:
         return True
 
     async def _answer(self, respond: OnIntroduction, introduction: Introduction, inbound: Inbound) -> None:
-        # The task calls `respond` itself: if it is cancelled before its first step, no coroutine is left that nothing awaits.
+        # Calling `respond` inside the task avoids an unawaited coroutine if the task is canceled before it starts.
         inbound.finish(encode_introduced(await respond(introduction, inbound.shown)))
 
     def opened(self, inbound: Inbound) -> Refusal | None:
@@ -126,7 +130,7 @@ class InboundConnections:
         return None
 
     def admit(self, inbound: Inbound, hello: Hello) -> Refusal | None:
-        """Make `inbound` the current connection of its peer and lane, and close the one before; or return why not."""
+        """Make `inbound` the current connection for its peer and lane, closing the previous one, or return a rejection."""
         local = self.local
         refusal = local.proof.judge(inbound.shown, hello.node) if local.proof is not None else None
         refusal = refusal or check_hello(hello, cluster_id=local.cluster_id, own_node=local.node, version_min=local.version_min)
@@ -161,7 +165,7 @@ class InboundConnections:
 
 
 class Inbound(asyncio.Protocol):
-    """A connection that a peer dialled. It answers the Hello, then delivers frames."""
+    """An inbound connection from a peer. It completes the handshake and then delivers frames."""
 
     __slots__ = (
         "_closed",
@@ -192,13 +196,13 @@ class Inbound(asyncio.Protocol):
         self._closed = False
         self._introducing = False
         self.age = (-1, -1)
-        """(boot generation, dial) of the peer: the higher one is the later."""
+        """The peer's (boot generation, dial). A higher value means a newer connection."""
         self.peer_version = 0
-        """The highest protocol version of the peer."""
+        """The highest protocol version that the peer supports."""
 
     @property
     def shown(self) -> Proof | None:
-        """What the certificate of the other side proves; None without one."""
+        """The identity in the peer's certificate, or None without a certificate."""
         return self._tls.shown if self._tls is not None else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -238,14 +242,14 @@ class Inbound(asyncio.Protocol):
             self._on_opening(frames)
         if self._decoder.failure is not None:
             if node is None and is_tls(data):
-                self._refuse(Refusal.UNPROVEN, why="it speaks TLS, and this node has no secrets")
+                self._refuse(Refusal.UNPROVEN, why="the peer uses TLS, but this node has no cluster secrets")
             else:
                 self._fail(self._decoder.failure)
 
     def _decrypt(self, tls: TlsTransport, data: bytes) -> bytes:
-        """What the other side said; nothing for a part of the handshake."""
+        """Decrypt received data. Returns b"" for TLS handshake data."""
         if self._transport is not tls:
-            if not is_tls(data):  # A node without secrets. It is refused in the language that it speaks.
+            if not is_tls(data):  # a node without secrets, which must be rejected in plaintext
                 self._tls = None
                 return data
             self._transport = tls
@@ -286,7 +290,7 @@ class Inbound(asyncio.Protocol):
     def _on_introduction(self, introduction: Introduction) -> None:
         if self._local.proof is not None and self._tls is None:
             self._write(encode_introduced(NOT_INVITED))
-            self._fail(Refusal.UNPROVEN, introduction.node, "it has neither secrets nor an invitation")
+            self._fail(Refusal.UNPROVEN, introduction.node, "the peer has neither cluster secrets nor an invitation")
             return
         self._introducing = True
         if self._timer is not None:
@@ -298,15 +302,15 @@ class Inbound(asyncio.Protocol):
 
     @property
     def is_silent(self) -> bool:
-        """Whether the other side has not said who it is."""
+        """Whether the remote end has not identified itself yet."""
         return self._node is None and not self._introducing
 
     def give_up(self) -> None:
-        """The other side took too long to say who it is."""
+        """Close a connection whose remote end took too long to identify itself."""
         self._fail(Refusal.HANDSHAKE_TIMEOUT)
 
     def finish(self, data: bytes) -> None:
-        """Send the answer to an introduction, and close."""
+        """Send a final response and close the connection."""
         if self._closed:
             return
         self._end()
@@ -315,7 +319,7 @@ class Inbound(asyncio.Protocol):
             self._transport.close()
 
     def _refuse(self, refusal: Refusal, who: str = "", why: str = "") -> None:
-        """Tell the other side why, and close."""
+        """Send the reason for a rejection and close the connection."""
         self._write(encode_opening(Refused(refusal.value)))
         self._fail(refusal, who, why)
 
@@ -328,7 +332,7 @@ class Inbound(asyncio.Protocol):
             return
         self._local.counters.refuse(refusal)
         address = self._transport.get_extra_info("peername") if self._transport is not None else None
-        who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # a stranger may have sent any text
+        who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # escape untrusted input
         reason = f"{refusal.value}: {why}" if why else refusal.value
         host = str(address and address[0])
         level = logging.WARNING if self._local.is_news("accepted", who, host, reason) else logging.DEBUG
@@ -336,15 +340,15 @@ class Inbound(asyncio.Protocol):
             self._local.proof.refused(who, host, refusal.name)
         _log.log(
             level,
-            "connection of %(peer)s from %(address)s ended: %(reason)s",
+            "closed the connection from %(peer)s at %(address)s: %(reason)s",
             log_event("peer_refused", peer=who, address=address, reason=reason),
         )
         self._end()
         if self._transport is not None:
-            self._transport.close()  # not abort: the peer should still read the reason
+            self._transport.close()  # not abort, so that the peer can still read the reason
 
     def abort(self) -> None:
-        """Close at once; no frame is delivered from here on."""
+        """Close the connection immediately, and deliver no more frames."""
         self._end()
         if self._transport is not None:
             self._transport.abort()

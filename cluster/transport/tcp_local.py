@@ -1,4 +1,4 @@
-"""What all TCP connections of a node share: its identity, counters, and the latest process of each peer."""
+"""The state that all of a node's peer connections share: its identity, counters, and the latest process of each peer."""
 
 from __future__ import annotations
 
@@ -20,13 +20,11 @@ if TYPE_CHECKING:
     from cluster.transport.delayed_links import DelayedLinks
 
 HANDSHAKE_TIMEOUT_MS: Final = 2000
-"""From dialling, or from accepting, to a complete Hello."""
+"""The timeout from dialing or accepting to a complete Hello."""
 PEERS_MAX: Final = 4096
-"""Peers whose boot generation is kept. Further ones are refused."""
+"""The maximum number of peers whose boot generation is tracked. Further peers are rejected."""
 SILENCE_MS_MAX: Final = 10_000
-"""A connection ends when data was not acknowledged for this long (TCP_USER_TIMEOUT). Nothing else shows that a host
-vanished.
-"""
+"""A connection is closed if data is unacknowledged for this long (TCP_USER_TIMEOUT), the only sign that a host has vanished."""
 
 
 LOGGED_AGAIN_S: Final = 60.0
@@ -34,18 +32,23 @@ LOGGED_MAX: Final = 1000
 
 
 class Flushable(Protocol):
-    """A connection with frames that were accepted and not yet written."""
+    """A connection that buffers frames until it is flushed."""
 
     def flush(self) -> None: ...
 
 
 @dataclass(slots=True)
 class LocalEnd:
-    """generations: the latest boot generation seen of each peer. barred: removed nodes; their connections are refused.
-    proof: set in a secure cluster. version_min: the lowest protocol version that is accepted now. process, processes: see
-    `Hello.process`, of this node and of its peers. delayed_links: set if connections may fail on purpose.
+    """This node's side of all peer connections: its identity, settings, counters and knowledge of its peers' processes.
 
-    Invariant: a boot generation only rises. So no frame goes to or comes from an earlier process of a peer.
+    proof: the peer authenticator, in a secure cluster.
+    generations: the latest known boot generation of each peer.
+    barred: the removed nodes, whose connections are rejected.
+    version_min: the lowest protocol version currently accepted.
+    process, processes: the `Hello.process` of this node and of each peer.
+    delayed_links: set if delay injection is enabled.
+
+    Invariant: a peer's boot generation never decreases, so no frame is exchanged with an earlier process of that peer.
     """
 
     cluster_id: str
@@ -68,7 +71,7 @@ class LocalEnd:
     _dials: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
 
     def flush_soon(self, connection: Flushable) -> None:
-        """Flush `connection` at the end of this iteration of the event loop, or earlier if `flush` is called."""
+        """Flush `connection` at the end of this event loop iteration, or earlier if `flush` is called."""
         if not self._unflushed:
             asyncio.get_running_loop().call_soon(self.flush)
         self._unflushed.append(connection)
@@ -79,7 +82,7 @@ class LocalEnd:
             connection.flush()
 
     def is_news(self, *what: str) -> bool:
-        """Whether to log this. Peers that do not fit together dial again each second; the same is logged once a minute."""
+        """Whether to log this event. Incompatible peers redial every second, so each event is logged only once per minute."""
         now = asyncio.get_running_loop().time()
         if now < self._logged.get(what, 0.0):
             return False
@@ -111,14 +114,14 @@ class LocalEnd:
         return node in self.generations or len(self.generations) < PEERS_MAX
 
     def is_copy(self, node: NodeId, boot_generation: int, process: str) -> bool:
-        """Whether another process of `node` with this boot generation is known, and began earlier."""
+        """Whether an older process of `node` with the same boot generation is known."""
         known = self.processes.get(node, "")
         return boot_generation == self.generations.get(node) and "" not in (known, process) and known < process
 
     def learn(self, node: NodeId, boot_generation: int, process: str) -> bool:
-        """Keep the latest process of `node`. Returns whether it is another one than before."""
+        """Record the latest process of `node`, and return whether it differs from the previous one."""
         known = self.generations.get(node, -1)
-        assert boot_generation >= known, "an earlier process is refused before this"
+        assert boot_generation >= known, "an older boot generation must have been rejected already"
         other = bool(process) and self.processes.get(node, process) not in ("", process)
         self.generations[node] = boot_generation
         if process or boot_generation > known:
@@ -127,7 +130,7 @@ class LocalEnd:
 
 
 def tune(sock: socket.socket) -> None:
-    """Send small writes at once, and end connections whose other host has vanished."""
+    """Disable Nagle's algorithm, and enable the timeouts that detect a vanished host."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     seconds = SILENCE_MS_MAX // 1000
@@ -139,10 +142,10 @@ def tune(sock: socket.socket) -> None:
 
 
 def reason_of(error: ssl.SSLError) -> str:
-    """Why TLS with the other side failed, for people."""
+    """Return a human-readable reason for a TLS failure with a peer."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not of this cluster ({error.verify_message})"
+        return f"the peer's certificate was not issued by this cluster ({error.verify_message})"
     reason = (error.reason or str(error)).lower().replace("_", " ")
     if "alert" in reason:
-        return f"it does not accept this node's certificate ({reason})"
-    return f"it speaks no TLS ({reason}): it is a node without secrets, or no node"
+        return f"the peer rejected this node's certificate ({reason})"
+    return f"the peer does not use TLS ({reason}): it has no cluster secrets or is not a Moot node"

@@ -1,9 +1,9 @@
-"""Outbound TCP connections: keeps one per lane to each peer, and reports when peers are connected, lost or gone.
+"""Outbound TCP connections: maintains one per lane to each peer, and reports when peers connect, disconnect or die.
 
-Lost connections are dialled again. The first retry comes after 50 ms: most losses are a restart or one broken connection, and a
-refused dial within that time starts a fast failover. Later waits grow, with jitter, so that the nodes of a cluster do not all
-dial a returning peer at once. The lane of heartbeats is dialled before the others: in a secure cluster each dial costs both
-sides milliseconds of their processors, and without heartbeats a node counts as dead.
+Lost connections are redialed. The first retry comes after 50 ms, because most losses are a restart or a single broken
+connection, and a refused dial within that time triggers fast failover. Later retries back off with jitter, so that nodes do not
+all dial a returning peer at the same time. The heartbeat lane is dialed first: in a secure cluster each dial costs both sides
+milliseconds of CPU time, and a node without heartbeats is considered dead.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ if TYPE_CHECKING:
 RETRY_FIRST_MS: Final = 50
 RETRY_MAX_MS: Final = 1000
 COMPRESSION_VERSION: Final = 2
-"""From this protocol version on, a peer takes compressed frames."""
+"""The first protocol version that accepts compressed frames."""
 STABLE_AFTER_MS: Final = 1000
-"""After a connection that lived this long, the waits start again with the shortest one."""
+"""A connection that lasts this long resets the backoff."""
 LASTING: Final = frozenset(
     (
         Refusal.MALFORMED,
@@ -53,14 +53,14 @@ LASTING: Final = frozenset(
         Refusal.WRONG_KEY,
     )
 )
-"""Refusals that another dial does not end: the nodes have different releases, secrets or clusters."""
+"""Rejections that a retry cannot fix, because the nodes have different releases, secrets or clusters."""
 _log = logging.getLogger(__name__)
 
 
 class Backoff:
-    """The waits between dials of one lane.
+    """The jittered exponential backoff between attempts to connect to a peer.
 
-    Invariant: 0 <= wait <= RETRY_MAX_MS, and never 0 twice without a stable connection in between.
+    Invariant: 0 <= delay <= RETRY_MAX_MS, and the delay is never 0 twice without a stable connection in between.
     """
 
     __slots__ = ("_failures", "_random")
@@ -70,7 +70,7 @@ class Backoff:
         self._failures = 0
 
     def after_failure(self) -> int:
-        """Milliseconds to wait after a dial that failed, or a connection that did not live long."""
+        """Return the delay in milliseconds after a failed dial or a short-lived connection."""
         self._failures += 1
         if self._failures == 1:
             return RETRY_FIRST_MS
@@ -78,8 +78,9 @@ class Backoff:
         return int(ceiling * self._random.uniform(0.6, 1.0))
 
     def after_loss(self, lived_ms: int) -> int:
-        """Milliseconds to wait after an established connection was lost. 0 if it was stable: the next dial tells whether the
-        process is gone.
+        """Return the delay in milliseconds after an established connection was lost.
+
+        It is 0 if the connection was stable, because the next dial reveals whether the process has died.
         """
         if lived_ms < STABLE_AFTER_MS:
             return self.after_failure()
@@ -88,11 +89,11 @@ class Backoff:
 
 
 class Link:
-    """The outbound connections to one peer, and what was reported to the node about it.
+    """The outbound connections to one peer, and the connection status last reported to the node.
 
-    close_inbound: closes the connections that a peer has dialled.
+    close_inbound: closes a peer's inbound connections.
 
-    Invariant: between two reports that it is connected there is at most one `on_disconnected` of each kind.
+    Invariant: between two calls to `on_connected`, there is at most one `on_disconnected` of each kind.
     """
 
     __slots__ = (
@@ -115,9 +116,9 @@ class Link:
         self.host = host
         self.port = port
         self.peer_version = 0
-        """The highest protocol version of the peer; 0 while it is not connected."""
+        """The highest protocol version that the peer supports, or 0 while it is not connected."""
         self.refusal = ""
-        """Why this node and the peer do not go together, as the last dial showed; empty if nothing is known against it."""
+        """The incompatibility with the peer that the last dial revealed, or empty if none is known."""
         self._connected = False
         self._reported_refused = False
         self.lanes = tuple(LaneDialer(self, lane) for lane in Lane)
@@ -146,20 +147,20 @@ class Link:
             lane.drop()
 
     def drop_former_processes(self) -> None:
-        """Close connections to other processes of the peer than the one that counts now."""
+        """Close connections to any process of the peer other than the current one."""
         now = self.local.generations.get(self.node), self.local.processes.get(self.node, "")
         for lane in self.lanes:
             if lane.connection is not None and (lane.connection.peer_generation, lane.connection.peer_process) != now:
                 lane.drop()
 
     def drop_versions_below(self, version: int) -> None:
-        """Close connections to a peer that does not speak this protocol version."""
+        """Close the connections if the peer does not support this protocol version."""
         for lane in self.lanes:
             if lane.connection is not None and lane.connection.peer_version < version:
                 lane.drop()
 
     def lane_up(self) -> None:
-        """Report the peer as connected when all lanes lead to the same process."""
+        """Report the peer as connected once all lanes are connected to the same process."""
         generations = {lane.connection.peer_generation if lane.connection else None for lane in self.lanes}
         if self._connected or None in generations or len(generations) != 1:
             return
@@ -177,7 +178,7 @@ class Link:
                 self.local.events.on_disconnected(self.node, False)
 
     def refused(self) -> None:
-        """Report once that the process is gone, unless a lane still works."""
+        """Report once that the peer's process has died, unless a lane is still connected."""
         self.refusal = ""
         if self._reported_refused or not self.local.running or any(lane.connection for lane in self.lanes):
             return
@@ -186,7 +187,7 @@ class Link:
 
 
 class LaneDialer:
-    """Keeps one lane connected: dials, waits until the connection ends, pauses, dials again."""
+    """A task that maintains one outbound connection to a peer, redialing with backoff whenever it is lost."""
 
     __slots__ = ("_backoff", "_idle", "_task", "_wake", "connection", "lane", "link")
 
@@ -194,12 +195,12 @@ class LaneDialer:
         self.link = link
         self.lane = lane
         self.connection: Outbound | None = None
-        """Set while the connection can be used: from the end of the handshake until it is closed."""
+        """The usable connection, set from the end of the handshake until it closes."""
         self._backoff = Backoff(link.local.source)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
-        """Set while this lane is not being dialled."""
+        """Set while no dial is in progress on this lane."""
 
     def start(self) -> None:
         self._task = asyncio.create_task(self._run(), name=f"dial {self.link.node} {self.lane.name.lower()}")
@@ -215,7 +216,7 @@ class LaneDialer:
             await asyncio.gather(self._task, return_exceptions=True)
 
     def dial_now(self) -> None:
-        """End the pause between dials, because the peer was just heard."""
+        """Skip the rest of the backoff, because the peer has just connected to this node."""
         if self.connection is None:
             self._wake.set()
 
@@ -248,11 +249,11 @@ class LaneDialer:
                     await self._wake.wait()
                 finally:
                     handle.cancel()
-            # Each dial ends the pause of the peer's dialler. This bounds the rate if both keep losing their connections.
+            # Each dial cancels the peer's backoff, so limit the rate in case both sides keep losing their connections.
             await asyncio.sleep(max(0.0, dialled_at + RETRY_FIRST_MS / 1000 - loop.time()))
 
     async def _dial(self) -> Outbound | None:
-        """Try once, for a limited time. Returns None after a failure, which is logged or reported."""
+        """Make one connection attempt with a timeout. Returns None on failure, which is logged or reported."""
         link = self.link
         host, port = link.host, link.port
         outbound: Outbound | None = None
@@ -265,13 +266,13 @@ class LaneDialer:
             link.refusal = ""
             link.local.counters.refuse(Refusal.HANDSHAKE_TIMEOUT)
             _log.info(
-                "peer %(peer)s at %(host)s:%(port)d: no answer within %(timeout_ms)d ms",
+                "peer %(peer)s at %(host)s:%(port)d: no response within %(timeout_ms)d ms",
                 log_event("peer_unreachable", peer=link.node, host=host, port=port, timeout_ms=HANDSHAKE_TIMEOUT_MS),
             )
-        except (OSError, ValueError) as error:  # ValueError: a host that cannot be a name
+        except (OSError, ValueError) as error:  # ValueError: an invalid host name
             link.refusal = ""
             _log.info(
-                "peer %(peer)s at %(host)s:%(port)d: %(why)s",
+                "cannot connect to peer %(peer)s at %(host)s:%(port)d: %(why)s",
                 log_event("peer_unreachable", peer=link.node, host=host, port=port, why=error),
             )
         finally:
@@ -280,7 +281,7 @@ class LaneDialer:
         return outbound if established else None
 
     async def _open(self, host: str, port: int) -> Outbound | None:
-        """Connect to the first address of the host that answers. Returns None, and reports it, if all refused."""
+        """Connect to the first responsive address of the host. If all refuse, report that and return None."""
         loop = asyncio.get_running_loop()
 
         async def connect(address: str, port: int) -> Outbound:
@@ -295,7 +296,7 @@ class LaneDialer:
 
 
 class Outbound(asyncio.Protocol):
-    """A connection that this node dialled. It sends frames, and receives only the answer to its Hello."""
+    """An outbound connection to a peer. It sends frames, and receives only the response to its Hello."""
 
     __slots__ = (
         "_bytes_max",
@@ -345,7 +346,7 @@ class Outbound(asyncio.Protocol):
             self._transport = self._tls = self._local.proof.dial(self._transport)
 
     def _say_hello(self) -> None:
-        assert self._transport is not None, "it is connected"
+        assert self._transport is not None, "the transport must be connected"
         local = self._local
         hello = local.hello_to(self._dialer.link.node, self._dialer.lane, local.next_dial())
         self._transport.write(encode_opening(hello))
@@ -367,7 +368,10 @@ class Outbound(asyncio.Protocol):
                 self._on_opening(frames[0])
 
     def _decrypt(self, tls: TlsTransport, data: bytes) -> bytes:
-        """What the other side said; nothing for a part of the handshake. This side says Hello to the right node only."""
+        """Decrypt received data, returning b"" for handshake data.
+
+        Sends Hello once the peer authenticates as the right node.
+        """
         was_established = tls.established
         try:
             data = tls.receive(data)
@@ -393,7 +397,7 @@ class Outbound(asyncio.Protocol):
             plain = answer.refusal == Refusal.UNPROVEN and self._tls is None
             self._fail(
                 Refusal(answer.refusal) if known else Refusal.MALFORMED,
-                "it is in a secure cluster, and this node has no secrets" if plain else "",
+                "the peer is in a secure cluster, but this node has no cluster secrets" if plain else "",
             )
             if answer.refusal in (Refusal.STALE_GENERATION, Refusal.COPY) and self._local.running:
                 self._local.events.on_replaced(link.node)
@@ -427,7 +431,7 @@ class Outbound(asyncio.Protocol):
         level = logging.WARNING if self._local.is_news("dialled", link.node, link.host, reason) else logging.DEBUG
         _log.log(
             level,
-            "peer %(peer)s at %(host)s:%(port)d, lane %(lane)s: %(reason)s",
+            "closed the %(lane)s connection to peer %(peer)s at %(host)s:%(port)d: %(reason)s",
             log_event(
                 "peer_link_ended", peer=link.node, host=link.host, port=link.port, lane=self._dialer.lane.name, reason=reason
             ),
@@ -439,7 +443,7 @@ class Outbound(asyncio.Protocol):
             self._local.events.on_barred(link.node)
 
     def close(self) -> None:
-        """Close after one last write. What the kernel does not take at once is dropped."""
+        """Flush and close the connection. Data that the kernel does not accept immediately is dropped."""
         self.flush()
         self._end()
         if self._transport is not None:
@@ -449,15 +453,15 @@ class Outbound(asyncio.Protocol):
                 self._transport.close()
 
     def abort(self) -> None:
-        """Close at once and drop what is queued. The lane is down when this returns."""
+        """Close the connection immediately and drop queued data. The lane is down when this returns."""
         self._end()
         if self._transport is not None:
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._tls is not None and not self.closed.done() and not self.ready.done():
-            way = "answering" if self._tls.established else "proving itself"
-            self._fail(Refusal.UNPROVEN, f"it hung up instead of {way}; it may have other secrets, or none")
+            way = "the peer handshake" if self._tls.established else "the TLS handshake"
+            self._fail(Refusal.UNPROVEN, f"the peer disconnected during {way}; it may have different cluster secrets, or none")
         self._end()
 
     def _end(self) -> None:
@@ -473,7 +477,7 @@ class Outbound(asyncio.Protocol):
             self._dialer.link.lane_down()
 
     def send(self, frame: bytes, size: int) -> bool:
-        assert self._transport is not None, "the handshake is done"
+        assert self._transport is not None, "the handshake must be complete"
         waiting = self._pending_bytes + self._transport.get_write_buffer_size()
         if waiting and waiting + size > self._bytes_max:
             self._counters.dropped_over_bound += 1
@@ -489,25 +493,25 @@ class Outbound(asyncio.Protocol):
         return True
 
     def send_now(self, frame: bytes) -> None:
-        """See `PeerTransport.send_now`. Both event loops write to the socket within `write` if nothing waits."""
+        """Implement `PeerTransport.send_now`. Both event loops write directly to the socket if nothing is buffered."""
         if self._transport is not None and not self.queued_bytes():
             self._counters.frames_sent += 1
             self._counters.bytes_sent += len(frame) + 8
             self._transport.write(frame_header(frame) + frame)
 
     def queued_bytes(self) -> int:
-        assert self._transport is not None, "the handshake is done"
+        assert self._transport is not None, "the handshake must be complete"
         return self._pending_bytes + self._transport.get_write_buffer_size()
 
     def take_packets(self) -> Packets:
-        """The packets since the last call."""
+        """Return the packet counts since the last call."""
         sock = None if self._transport is None else self._transport.get_extra_info("socket")
         before = self._counted
         self._counted = (None if sock is None else packets_of(sock)) or before
         return self._counted.since(before)
 
     def flush(self) -> None:
-        """Write everything that was accepted, in one call."""
+        """Write all queued frames in one call."""
         pending = self._pending
         if not pending or self._transport is None:
             return

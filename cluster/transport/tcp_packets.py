@@ -1,4 +1,4 @@
-"""What the kernel has counted of one TCP connection. TCP hides lost packets from a node, which only sees that all is slow."""
+"""The kernel's packet counters for a TCP connection. They expose packet loss, which a node otherwise sees only as latency."""
 
 from __future__ import annotations
 
@@ -8,12 +8,16 @@ import sys
 from typing import Final, NamedTuple
 
 _INFO: Final = struct.Struct("=100xI52xI")
-"""`tcpi_total_retrans` and `tcpi_data_segs_out` in the `tcp_info` of Linux."""
+"""`tcpi_total_retrans` and `tcpi_data_segs_out` in Linux's `tcp_info`."""
 WRAP: Final = 1 << 32
 
 
 class Packets(NamedTuple):
-    """sent: packets with data. resent: those among them that were sent again, because nobody had confirmed them."""
+    """The packet counts of a TCP connection.
+
+    sent: the number of data packets sent.
+    resent: how many of them were retransmissions.
+    """
 
     sent: int = 0
     resent: int = 0
@@ -22,12 +26,12 @@ class Packets(NamedTuple):
         return Packets(self.sent + more.sent, self.resent + more.resent)
 
     def since(self, before: Packets) -> Packets:
-        """What was added to an earlier count of the same connection. The kernel's counts begin anew at WRAP."""
+        """Return the increase since an earlier count for the same connection. The kernel's counters wrap around at WRAP."""
         return Packets((self.sent - before.sent) % WRAP, (self.resent - before.resent) % WRAP)
 
 
 def packets_of(connection: socket.socket) -> Packets | None:
-    """All since the connection was opened. None if the system does not tell, or the socket is closed."""
+    """Return the totals since the connection was opened, or None if the platform has none or the socket is closed."""
     if sys.platform != "linux":
         return None
     try:

@@ -1,7 +1,7 @@
-"""TLS on a TCP connection between nodes.
+"""TLS for TCP connections between nodes.
 
-OpenSSL does the work (`ssl.SSLObject`); the bytes are moved here. The TLS of asyncio tells a protocol nothing before the
-handshake, and nothing at all if that fails. Callers that are silent or foreign could then be neither counted nor named.
+OpenSSL implements the protocol (`ssl.SSLObject`), and this module moves the bytes. asyncio's own TLS is unsuitable because it
+does not notify the protocol until the handshake succeeds, so stalled or foreign callers could be neither counted nor logged.
 """
 
 from __future__ import annotations
@@ -15,15 +15,16 @@ from typing import Any, Final
 from cluster.security.certificates import Proof, proof_of
 
 RECORD_BYTES_MAX: Final = 16 * 1024
-"""The largest record of TLS. Smaller buffers are joined, because each record has a price of its own."""
+"""The maximum size of a TLS record. Smaller buffers are coalesced, because each record has a fixed overhead."""
 ENCRYPTED_AT_ONCE_MAX: Final = 16 * RECORD_BYTES_MAX
-"""OpenSSL's buffer keeps the largest size that it ever had, so a large frame goes through it in pieces."""
+"""OpenSSL's buffer never shrinks, so large frames are encrypted in chunks of this size."""
 
 
 class TlsTransport:
-    """Writes and closes like the transport below it, encrypted. What that one receives is given to `receive`.
+    """A TLS wrapper around a TCP transport. The caller passes the bytes that it receives to `receive` for decryption.
 
-    server_side: whether the other side dialled. It begins then. read: what a certificate (DER) proves.
+    server_side: whether the connection is inbound, in which case the peer starts the handshake.
+    read: extracts the identity from a certificate (DER).
     """
 
     __slots__ = ("_incoming", "_outgoing", "_read_certificate", "_ssl", "_transport", "established", "shown")
@@ -41,16 +42,19 @@ class TlsTransport:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._ssl = context.wrap_bio(self._incoming, self._outgoing, server_side)
         self.established = False
-        """Whether the handshake is done."""
+        """Whether the handshake is complete."""
         self.shown: Proof | None = None
-        """What the certificate of the other side proves, after the handshake."""
+        """The identity in the peer's certificate, after the handshake."""
         if not server_side:
             with suppress(ssl.SSLWantReadError):
                 self._ssl.do_handshake()
             self._pass_on()
 
     def receive(self, data: bytes) -> bytes:
-        """Decrypt. Returns b"" for a part of the handshake or of a record. Raises ssl.SSLError after telling the other side."""
+        """Decrypt received bytes. Returns b"" for handshake data or a partial record.
+
+        On failure, sends a TLS alert to the peer and raises ssl.SSLError.
+        """
         self._incoming.write(data)
         try:
             if not self.established:
@@ -65,12 +69,12 @@ class TlsTransport:
             self._pass_on()
 
     def _read(self) -> bytes:
-        """Asks before it reads, because an exception for each end of the data costs more than a small record."""
+        """Read all complete records. Checks for pending data first, because an exception costs more than a small record."""
         records: list[bytes] = []
-        with suppress(ssl.SSLWantReadError):  # a part of a record
+        with suppress(ssl.SSLWantReadError):  # a partial record
             while self._incoming.pending or self._ssl.pending():
                 record = self._ssl.read(RECORD_BYTES_MAX)
-                if not record:  # the other side said that this was all; what still comes would pile up here
+                if not record:  # the peer sent close_notify; discard later data so that it does not accumulate
                     self._incoming.read()
                     break
                 records.append(record)
@@ -80,7 +84,7 @@ class TlsTransport:
         self.writelines([data])
 
     def writelines(self, buffers: Iterable[bytes]) -> None:
-        """Write buffers in as few records as that takes without copying large ones."""
+        """Write the buffers in as few records as possible without copying large ones."""
         small: list[bytes] = []
         for buffer in buffers:
             if len(buffer) < RECORD_BYTES_MAX:
@@ -94,7 +98,7 @@ class TlsTransport:
             self._encrypt(b"".join(small))
 
     def close(self) -> None:
-        """Say that this was all, and close when it is sent."""
+        """Send close_notify, and close the connection once it is flushed."""
         with suppress(ssl.SSLError):
             self._ssl.unwrap()
         self._pass_on()

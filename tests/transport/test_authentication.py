@@ -175,12 +175,12 @@ async def test_plain_and_secure_nodes_refuse_each_other_and_say_why(caplog: pyte
     async with secure("n1") as n1, Peer("n2") as plain:
         plain.connect(n1)
         await eventually(lambda: Refusal.UNPROVEN in plain.transport.counters.refusals)
-        assert "unproven: it is in a secure cluster, and this node has no secrets" in caplog.text
-        assert "connection of n2" in caplog.text
+        assert "unproven: the peer is in a secure cluster" in caplog.text
+        assert "connection from n2" in caplog.text
         caplog.clear()
         n1.connect(plain)
-        await eventually(lambda: "unproven: it speaks TLS, and this node has no secrets" in caplog.text)
-        await eventually(lambda: "unproven: it speaks no TLS" in caplog.text)
+        await eventually(lambda: "unproven: the peer uses TLS" in caplog.text)
+        await eventually(lambda: "unproven: the peer does not use TLS" in caplog.text)
         assert n1.events.order == plain.events.order == []
 
 
@@ -193,7 +193,7 @@ async def test_a_node_of_the_first_release_just_hangs_up_and_that_is_explained(c
     async with server, secure("n1") as n1:
         n1.transport.connect(NodeId("n2"), HOST, server.sockets[0].getsockname()[1])
         await eventually(lambda: bool(n1.transport.refusals))
-        why = "unproven: it hung up instead of proving itself; it may have other secrets, or none"
+        why = "unproven: the peer disconnected during the TLS handshake; it may have different cluster secrets, or none"
         assert n1.transport.refusals == {"n2": why}
         assert why in caplog.text
 
@@ -253,9 +253,9 @@ async def test_a_node_without_secrets_or_invitation_is_told_what_it_needs() -> N
 
 async def test_a_plain_node_has_no_authority_to_tell() -> None:
     async with Peer("n1") as plain:
-        with pytest.raises(Unavailable, match="speaks no TLS"):
+        with pytest.raises(Unavailable, match="does not use TLS"):
             await fetch_authority(HOST, plain.port)
-        with pytest.raises(Unavailable, match="speaks no TLS"):
+        with pytest.raises(Unavailable, match="does not use TLS"):
             await introduce(HOST, plain.port, NEWCOMER, without_certificate())
 
 

@@ -107,7 +107,7 @@ async def test_an_answer_that_cannot_be_read_is_no_answer(text: bytes, changed: 
 
     server = await asyncio.start_server(other, HOST, 0)
     async with server:
-        with pytest.raises(Unavailable, match="does not understand"):
+        with pytest.raises(Unavailable, match="cannot decode"):
             await introduce(HOST, server.sockets[0].getsockname()[1], NEWCOMER)
 
 

@@ -187,7 +187,7 @@ async def test_all_nodes_of_a_list_get_the_same_secrets_from_a_file_and_one_may_
 async def test_a_directory_of_another_secure_cluster_is_refused_where_it_is_told_to_join(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, init="secure") as (n1, address):
         await boot(configured(tmp_path / "d", init="secure"))
-        with pytest.raises(WrongCluster, match="certificate is not of this cluster"):
+        with pytest.raises(WrongCluster, match="not issued by this cluster"):
             await boot(configured(tmp_path / "d", join=(address,), invitation=await invite(n1)))
         own = load_credentials(tmp_path / "d")
         assert own is not None
