@@ -1,10 +1,10 @@
-"""The interface of a storage engine: families of ordered keys, atomic batches, and `sync`.
+"""The storage engine interface: column families of ordered keys, atomic batches and `sync`.
 
-`write` makes a batch visible, as a whole or not at all. It is durable when a `sync` that began after the write has returned.
-After a crash the engine has the batches up to some point, at least all synced ones. A sync that fails is never retried: it
-raises SyncFailed, and the engine refuses all further use.
+`write` makes a batch visible atomically. The batch is durable once a `sync` that started after the write has returned. After a
+crash, the engine holds a prefix of the batches that includes all synced ones. A failed sync is never retried: it raises
+SyncFailed, and the engine rejects all further calls.
 
-Methods are synchronous. `sync` may run in another thread while the owner's thread goes on with `write`, `get` and `scan`.
+Methods are synchronous. `sync` may run in another thread, concurrently with the owner's calls to `write`, `get` and `scan`.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from typing import Protocol
 
 
 class Family(enum.Enum):
-    """The families of keys. The values are their names on disk."""
+    """A column family of the storage engine. The values are the names used on disk."""
 
     __hash__ = object.__hash__
-    """Hash by identity: enums hash their names, which is slower than the dictionary access itself."""
+    """Hash by identity, because the default enum hash of the name is slower than the dictionary lookup itself."""
 
     META = "meta"
     LOG = "log"
@@ -29,7 +29,7 @@ class Family(enum.Enum):
 
 
 class Batch:
-    """Changes that become visible together, applied in order. Reusable after `clear`."""
+    """A write batch: changes that are applied in order and become visible atomically. It can be reused after `clear`."""
 
     __slots__ = ("bytes", "operations")
 
@@ -51,7 +51,7 @@ class Batch:
         self.bytes += len(start) + len(end)
 
     def truncate(self, operations: int, size: int) -> None:
-        """Drop the changes that were added since the batch had so many operations and bytes."""
+        """Roll the batch back to an earlier operation count and byte size."""
         del self.operations[operations:]
         self.bytes = size
 
@@ -68,34 +68,37 @@ class Batch:
 
 
 class Engine(Protocol):
-    """One node's durable store."""
+    """The interface of a node's durable, ordered key-value store."""
 
     def get(self, family: Family, key: bytes) -> bytes | None: ...
 
     def scan(
         self, family: Family, start: bytes, end: bytes, *, limit: int | None = None, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < end in key order. Sees every write that returned before the call."""
+        """Return the pairs with start <= key < end, in key order. Reflects every write that returned before the call."""
         ...
 
     def write(self, batch: Batch) -> None:
-        """Make the batch visible atomically. Raises Overloaded (the engine stalls) or StorageFull (high-water mark of the
-        disk), both without effect, or StorageError, after which the engine is unusable."""
+        """Make the batch visible atomically.
+
+        Raises Overloaded on a write stall and StorageFull at the disk's high-water mark, both without effect. After a
+        StorageError, the engine is unusable.
+        """
         ...
 
     def sync(self) -> None:
-        """Make every batch written before the call durable. Raises SyncFailed once, and for ever after."""
+        """Make every batch written before the call durable. After one SyncFailed, every later call raises it too."""
         ...
 
     def close(self) -> None: ...
 
 
 SCAN_PAIRS = 64
-"""How many pairs `scan_bytes` reads at a time, so that it reads little beyond its limit."""
+"""The number of pairs that `scan_bytes` fetches at a time, which bounds how far it reads beyond its limit."""
 
 
 def scan_bytes(engine: Engine, family: Family, start: bytes, end: bytes, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-    """The pairs with start <= key < end in order: at least one, and as many as fit in `limit_bytes`."""
+    """Return the pairs with start <= key < end that fit in `limit_bytes`, in order, and at least one if any exists."""
     found: list[tuple[bytes, bytes]] = []
     size = 0
     while True:

@@ -1,10 +1,11 @@
-"""The keys of erased files whose bytes may still be on the disk.
+"""The key ranges of deleted files whose bytes may still be on disk.
 
-RocksDB only marks values as deleted, and may keep them for weeks. So the engine notes their keys here, and compacts them soon
-(`RocksEngine.scrub`). A file keeps the notes over a restart: each line has the start and the end of a range, in hexadecimal.
+RocksDB only marks values as deleted, and may keep them for weeks. The engine therefore records their ranges here and compacts
+them soon after (`RocksEngine.scrub`). A file preserves the ranges across restarts, with the start and end of one range per
+line, in hexadecimal.
 
-Nothing here is needed for correctness. So the file is not synced: what a power cut or a full disk takes of it is left to
-RocksDB.
+The file is not needed for correctness, so it is not synced. Ranges that are lost to a power failure or a full disk are left to
+RocksDB's normal compaction.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ KeyRange = tuple[bytes, bytes]
 
 
 class ErasedRanges:
-    """Those of one directory. ranges: the oldest first."""
+    """A persistent list of the deleted key ranges in one store that still await compaction. `ranges` is oldest first."""
 
     __slots__ = ("_path", "ranges")
 
@@ -35,16 +36,16 @@ class ErasedRanges:
                         self.ranges.append((start, end))
 
     def add(self, start: bytes, end: bytes) -> None:
-        """The keys of this range are deleted."""
+        """Record a deleted key range."""
         self.ranges.append((start, end))
         self._write([(start, end)], os.O_APPEND)
 
     def forget(self, count: int) -> None:
-        """So many of the oldest have left the disk."""
+        """Drop the oldest `count` ranges, which have been compacted."""
         del self.ranges[:count]
         self._write(self.ranges, os.O_TRUNC)
 
     def _write(self, ranges: list[KeyRange], how: int) -> None:
-        lines = "".join(f"\n{start.hex()} {end.hex()}" for start, end in ranges)  # the last line before may be cut off
+        lines = "".join(f"\n{start.hex()} {end.hex()}" for start, end in ranges)  # the previous line may be torn
         with suppress(OSError), os.fdopen(os.open(self._path, os.O_WRONLY | os.O_CREAT | how, 0o600), "w") as file:
             file.write(lines)

@@ -1,14 +1,14 @@
-"""The bytes of large files, beside the records that name them: each file once for the whole node, by its SHA-256.
+"""Storage for large files outside the checkpoints that reference them. Each is stored once per node, by its SHA-256.
 
-A file arrives in parts. They are stored under the number of its receipt, and one small value says that all of them are here.
-Which records name a file is in the index beside them (`RecordStore.index`).
+A file arrives in chunks (parts), which are stored under the ID of that transfer (its receipt). A small metadata value marks the
+file as complete. `RecordStore.index` tracks which checkpoints reference a file.
 
-They share a family with bundles, so that a directory has the families that every release knows.
+Files share a column family with bundles, so that a data directory has only the families that every release knows.
 
-Invariant: `find` names a file only when all of its parts are stored, in the same batch or earlier ones, and its bytes have that
-hash. A receipt that was begun is noted until then, so what a crash leaves of it is found.
+Invariant: `find` returns a file only if all of its chunks are stored, in the same or earlier batches, and its contents match
+the hash. Until then the transfer is marked as unfinished, so that its chunks can be found after a crash.
 
-Parts are orphans if the note of their file was damaged: nothing says where they are, so they must be searched for.
+If a file's metadata is corrupt, its chunks become orphans, which only a scan can find.
 """
 
 from __future__ import annotations
@@ -24,17 +24,25 @@ from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine, Family
 
 PART_BYTES: Final = 256 * 1024
-"""As much as a message may bring: so a part holds up nobody, and a stranger may send one."""
+"""The chunk size.
+
+It equals the message size limit, so a chunk delays no other work and an unauthenticated client may send one.
+"""
 RECEIPT_BYTES: Final = 16
 FILES_AT_ONCE: Final = 256
 _ORPHANS: Final = bytes(RECEIPT_BYTES)
-"""A receipt that no file gets. It is unfinished while there are orphans, so that a restart does not forget them."""
+"""A receipt ID that no file uses. It stays marked as unfinished while orphans exist, so that a restart remembers them."""
 _FILES: Final = Family.BUNDLES
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class StoredFile(NamedTuple):
-    """Where the parts of a file are, and its size in bytes. archived: whether the archive has it, as far as this node knows."""
+    """The metadata of a large file that is stored on this node.
+
+    receipt: the ID under which its chunks are stored.
+    size: its size in bytes.
+    archived: whether this node knows that the file is in the archive.
+    """
 
     receipt: bytes
     size: int
@@ -45,46 +53,46 @@ _decode_file: Final = msgspec.msgpack.Decoder(StoredFile).decode
 
 
 def part_count(size: int) -> int:
-    """How many parts a file of this size has. All but the last have PART_BYTES."""
+    """Return the number of chunks in a file of this size. All but the last have PART_BYTES."""
     return -(-size // PART_BYTES)
 
 
 def part_bytes(size: int, number: int) -> int:
-    """The size of one part."""
+    """Return the size of one chunk of a file."""
     return min(PART_BYTES, size - number * PART_BYTES)
 
 
 class FileStore:
-    """The files on this node."""
+    """The content-addressed store of the large files on this node."""
 
     __slots__ = ("_engine", "_unwritten", "_unwritten_parts", "has_orphans")
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._unwritten: dict[str, StoredFile | None] = {}
-        """What was completed or erased in a batch that is not written yet."""
+        """The files that were completed or deleted in a batch that is not written yet."""
         self._unwritten_parts: dict[bytes, bytes] = {}
-        """The parts in such a batch, by key. A file is found before its last one is written."""
+        """The chunks in such a batch, by key, because `find` returns a file before its last chunk is written."""
         self.has_orphans = False
-        """Whether there are any for which no search has begun."""
+        """Whether there are orphaned chunks for which no scan has started."""
 
     def written(self) -> None:
-        """Whoever has the batches writes them before anything is asked here."""
+        """Clear the cache of pending changes. The caller must write their batches before the next read from this store."""
         self._unwritten.clear()
         self._unwritten_parts.clear()
 
     def begin(self, batch: Batch, receipt: bytes) -> None:
-        """Note that parts will be stored under this number."""
+        """Mark a transfer as unfinished before its chunks are stored."""
         _put(batch, keys.file_receipt(receipt), b"")
 
     def put_part(self, batch: Batch, receipt: bytes, number: int, data: bytes) -> None:
-        """Store a part of a receipt."""
+        """Store one chunk of a transfer."""
         key = keys.file_part(receipt, number)
         _put(batch, key, data)
         self._unwritten_parts[key] = data
 
     def complete(self, batch: Batch, hash: str, file: StoredFile) -> None:
-        """All parts are stored, and together they have this hash."""
+        """Mark a file as complete. The caller must have stored all chunks and verified their hash."""
         batch.delete(_FILES, keys.file_receipt(file.receipt))
         if self.find(hash) is not None:
             _erase_parts(batch, file.receipt)
@@ -93,19 +101,19 @@ class FileStore:
         self._unwritten[hash] = file
 
     def note_archived(self, batch: Batch, hash: str, *, archived: bool = True) -> None:
-        """Note whether the archive has this file, which may be here. Raises StorageDamaged."""
+        """Record whether a file is in the archive, if it is stored here. Raises StorageDamaged."""
         file = self.find(hash)
         if file is not None and file.archived != archived:
             self._unwritten[hash] = noted = file._replace(archived=archived)
             _put(batch, keys.file_whole(hash), _encode(noted))
 
     def give_up(self, batch: Batch, receipt: bytes) -> None:
-        """Erase what was stored of a receipt that will not be completed."""
+        """Delete the chunks of an abandoned transfer."""
         _erase_parts(batch, receipt)
         batch.delete(_FILES, keys.file_receipt(receipt))
 
     def recover(self, batch: Batch) -> None:
-        """Give up the receipts that the last process has begun and not completed."""
+        """Abandon the transfers that the previous process left unfinished."""
         prefix = keys.file_receipt(b"")
         for key, _ in self._engine.scan(_FILES, prefix, keys.after_prefix(prefix)):
             if key == keys.file_receipt(_ORPHANS):
@@ -114,8 +122,10 @@ class FileStore:
                 self.give_up(batch, key[len(prefix) :])
 
     def find_orphans(self) -> Generator[None, None, list[bytes]]:
-        """Search for their receipts. Each step looks at one file, and files may come and go in between: notes are read last, so
-        a receipt that was complete before has its own among them. Raises StorageDamaged.
+        """Scan for orphaned chunks and return their receipts, yielding after each file. Raises StorageDamaged.
+
+        Files may be added and deleted between yields. Metadata is read last, so every transfer that was complete during the
+        chunk scan has its metadata by then.
         """
         self.has_orphans = False
         complete: set[bytes] = set()
@@ -134,14 +144,14 @@ class FileStore:
         return sorted(complete)
 
     def erase_orphans(self, batch: Batch, receipts: list[bytes]) -> None:
-        """Erase what a search has found."""
+        """Delete the chunks that `find_orphans` found."""
         for receipt in receipts:
             _erase_parts(batch, receipt)
         if not self.has_orphans:
             batch.delete(_FILES, keys.file_receipt(_ORPHANS))
 
     def find(self, hash: str) -> StoredFile | None:
-        """A file, if all of it is here. Raises StorageDamaged."""
+        """Return a file's metadata, or None unless the file is complete. Raises StorageDamaged."""
         if hash in self._unwritten:
             return self._unwritten[hash]
         key = keys.file_whole(hash)
@@ -149,17 +159,17 @@ class FileStore:
         return None if value is None else _read(key, value)
 
     def part(self, file: StoredFile, number: int) -> bytes:
-        """One part of a file. Raises StorageDamaged if it is not what was stored."""
+        """Return one chunk of a file. Raises StorageDamaged if it is missing or corrupt."""
         key = keys.file_part(file.receipt, number)
         if key in self._unwritten_parts:
             return self._unwritten_parts[key]
         value = self._engine.get(_FILES, key)
         if value is None:
-            raise StorageDamaged(f"part {number} of a file is gone", family=_FILES.value, key=key.hex())
+            raise StorageDamaged(f"chunk {number} of a stored file is missing", family=_FILES.value, key=key.hex())
         return keys.unseal(_FILES, key, value)
 
     def erase(self, batch: Batch, hash: str) -> int:
-        """Erase a file, if it is here. Returns its size, or 0 if that is not known."""
+        """Delete a file if it is stored here. Returns its size, or 0 if that is unknown."""
         try:
             file = self.find(hash)
         except StorageDamaged:
@@ -174,21 +184,21 @@ class FileStore:
         return file.size
 
     def hashes(self) -> Iterator[str]:
-        """All files, in the order of their hashes. A few are read at a time, so the caller may take its time."""
+        """Yield the hashes of all files in order. They are read in pages, so a slow caller holds no iterator open."""
         start = prefix = keys.file_whole("")
         while found := [key for key, _ in self._engine.scan(_FILES, start, keys.after_prefix(prefix), limit=FILES_AT_ONCE)]:
             yield from (key[len(prefix) :].hex() for key in found)
             start = found[-1] + b"\0"
 
     def put_note(self, batch: Batch, name: bytes, body: bytes | None) -> None:
-        """Store what somebody was promised about a file, or delete it with None."""
+        """Store a promise to retain a file, or delete the promise if `body` is None."""
         if body is None:
             batch.delete(_FILES, keys.file_note(name))
         else:
             _put(batch, keys.file_note(name), body)
 
     def notes(self) -> list[bytes]:
-        """All of these. Damaged ones are left out: the hour for which they are good is soon over."""
+        """Return all retention promises. Corrupt ones are skipped, because they would expire within an hour anyway."""
         prefix = keys.file_note(b"")
         found = []
         for key, value in self._engine.scan(_FILES, prefix, keys.after_prefix(prefix)):
@@ -200,7 +210,7 @@ class FileStore:
 
 
 def _erase_parts(batch: Batch, receipt: bytes) -> None:
-    """As a range: the durable engine takes the bytes of these off the disk soon (`RocksEngine.scrub`)."""
+    """Delete the chunks as a range, which makes the durable engine purge them from disk soon (`RocksEngine.scrub`)."""
     batch.delete_range(_FILES, keys.file_part(receipt, 0), keys.file_part(receipt, keys.PARTS_MAX))
 
 
@@ -212,4 +222,4 @@ def _read(key: bytes, value: bytes) -> StoredFile:
     try:
         return _decode_file(keys.unseal(_FILES, key, value))
     except msgspec.DecodeError as error:
-        raise StorageDamaged(f"the note of a file does not decode: {error}", family=_FILES.value, key=key.hex()) from error
+        raise StorageDamaged(f"cannot decode a file's metadata: {error}", family=_FILES.value, key=key.hex()) from error

@@ -1,9 +1,9 @@
-"""The version of a data directory's layout, and the identity of its node.
+"""The layout version of a data directory, and the identity of its node.
 
-The version is in META from the beginning. `rocks` also keeps a copy in a file, so that the directory of a newer release is
-refused before RocksDB opens it.
+The version is the first value written to META. `rocks` also keeps a copy in a file, so that a directory from a newer release is
+rejected before RocksDB opens it.
 
-Invariant: only one process uses a boot generation: it is durable before `begin_boot` returns it.
+Invariant: no two processes use the same boot generation, because it is durable before `begin_boot` returns it.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine, Family
 
 FORMAT_VERSION = 1
-"""The layout in cluster/storage/keys.py. Every change that older releases cannot read raises it."""
+"""The version of the layout in cluster/storage/keys.py. Increase it for any change that older releases cannot read."""
 
 _META = Family.META
 _END = b"\xff" * 64
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """The node that owns a data directory. boot_generation: 1 for its first process, one more for each later one."""
+    """The identity of the node that owns a data directory. `boot_generation` counts its process starts, from 1."""
 
     cluster_id: bytes
     node_id: NodeId
@@ -39,16 +39,16 @@ def check_version(version: int) -> None:
     """Raise FormatTooNew unless this release can read the layout."""
     if version > FORMAT_VERSION:
         raise FormatTooNew(
-            f"the data directory has format {version}, this release reads up to {FORMAT_VERSION}: start the newer release",
+            f"the data directory has format {version}, but this release supports at most {FORMAT_VERSION}; use a newer release",
             found=version,
             supported=FORMAT_VERSION,
         )
 
 
 def ensure_format(engine: Engine) -> None:
-    """Check the version of the layout. An empty engine gets the present one, durably.
+    """Check the layout version, or durably write the current one to an empty engine.
 
-    Raises FormatTooNew, or StorageDamaged when there is content without a version. Nothing is changed then.
+    Raises FormatTooNew, or StorageDamaged if there is data but no version. In both cases nothing is changed.
     """
     value = engine.get(_META, keys.META_FORMAT)
     if value is not None:
@@ -56,7 +56,9 @@ def ensure_format(engine: Engine) -> None:
         return
     for family in Family:
         for _ in engine.scan(family, b"", _END, limit=1):
-            raise StorageDamaged(f"there is content in {family.value}, but no format version", family=family.value)
+            raise StorageDamaged(
+                f"the store has data in column family {family.value} but no format version", family=family.value
+            )
     batch = Batch()
     batch.put(_META, keys.META_FORMAT, keys.seal(_META, keys.META_FORMAT, _encode(FORMAT_VERSION)))
     engine.write(batch)
@@ -64,18 +66,18 @@ def ensure_format(engine: Engine) -> None:
 
 
 def load_identity(engine: Engine) -> NodeIdentity | None:
-    """The owner of the directory, or None for a new one. Raises StorageDamaged."""
+    """Return the identity of the directory's owner, or None for a new directory. Raises StorageDamaged."""
     value = engine.get(_META, keys.META_IDENTITY)
     if value is None:
         return None
     try:
         return _decode_identity(keys.unseal(_META, keys.META_IDENTITY, value))
     except msgspec.DecodeError as error:
-        raise StorageDamaged(f"the node's identity does not decode: {error}") from error
+        raise StorageDamaged(f"cannot decode the node's identity: {error}") from error
 
 
 def store_identity(engine: Engine, identity: NodeIdentity) -> None:
-    """Store the identity durably. Raises what Engine.write and Engine.sync raise."""
+    """Store the identity durably. Propagates errors from Engine.write and Engine.sync."""
     assert identity.boot_generation >= 0
     batch = Batch()
     batch.put(_META, keys.META_IDENTITY, keys.seal(_META, keys.META_IDENTITY, _encode(identity)))
@@ -84,9 +86,9 @@ def store_identity(engine: Engine, identity: NodeIdentity) -> None:
 
 
 def begin_boot(engine: Engine, cluster_id: bytes, node_id: NodeId) -> NodeIdentity:
-    """Take a new directory, or check that it belongs to this node. Then raise its boot generation, durably.
+    """Claim a new directory or verify that it belongs to this node, then durably increment its boot generation.
 
-    Raises WrongCluster when the directory belongs to another cluster or node. Nothing is changed then.
+    Raises WrongCluster, without changing anything, if the directory belongs to another cluster or node.
     """
     found = load_identity(engine)
     if found is None:
@@ -107,4 +109,4 @@ def _decode(key: bytes, value: bytes) -> int:
     try:
         return _decode_version(keys.unseal(_META, key, value))
     except msgspec.DecodeError as error:
-        raise StorageDamaged(f"the format version does not decode: {error}") from error
+        raise StorageDamaged(f"cannot decode the format version: {error}") from error

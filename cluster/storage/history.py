@@ -1,10 +1,10 @@
-"""The history of each document: its commands, in order.
+"""Storage for each document's history: its commands, in order.
 
-One stored value has the commands of one document from one log entry. The shard encodes them.
+Each row holds one document's commands from one log entry, in an encoding that the shard defines.
 
-History has no generations, unlike records. All replicas apply the same entries, so the command at a position (epoch, index) is
-the same everywhere, and history stays valid when a snapshot replaces the records. A snapshot only leaves a gap before its
-position. Readers get an error there, until a background transfer has filled the gap with `put_named`.
+Unlike checkpoints, history has no generations. All replicas apply the same entries, so the command at a position (epoch, index)
+is the same everywhere, and history stays valid when a snapshot replaces the checkpoints. A snapshot only leaves a gap before
+its position. Reads in that gap fail until a background transfer fills it with `put_named`.
 
 Invariant: `read` returns consecutive commands of one epoch. A gap raises HistoryTrimmed and is never skipped.
 """
@@ -25,12 +25,12 @@ _COUNT = struct.Struct(">I")
 assert _COUNT.size == keys.HISTORY_COUNT_BYTES
 
 ONE_BY_ONE_BYTES = 256 * 1024
-"""So much of one history is deleted value by value. The more ranges are deleted, the slower the engine reads."""
+"""Up to this many bytes of a history are deleted row by row, because range deletions slow down reads."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredCommands:
-    """One value, with its place."""
+    """One row of a document's history: `count` consecutive encoded commands, starting at (epoch, first_index)."""
 
     epoch: int
     first_index: int
@@ -49,7 +49,7 @@ class StoredCommands:
 
 
 class HistoryStore:
-    """The history of one shard's documents."""
+    """The store of the command histories of one shard's documents."""
 
     __slots__ = ("_engine", "_shard")
 
@@ -59,17 +59,16 @@ class HistoryStore:
         self._shard = shard
 
     def append(self, batch: Batch, document: DocumentId, epoch: int, first_index: int, count: int, body: bytes) -> None:
-        """Store the commands first_index .. first_index + count - 1. Replay may store the same ones again."""
+        """Store the commands first_index .. first_index + count - 1. Replay may store the same commands again."""
         assert count >= 1
         key = keys.history_entry(keys.history_document(self._shard, document), epoch, first_index)
         batch.put(_HISTORY, key, keys.seal(_HISTORY, key, _COUNT.pack(count) + body))
 
     def read(self, document: DocumentId, epoch: int, from_index: int, limit: int) -> Iterator[tuple[int, int, bytes]]:
-        """The values with the next `limit` commands as (first_index, count, body). The first one contains `from_index`; 0 means
-        1, the beginning.
+        """Yield the rows that hold the next `limit` commands, as (first_index, count, body).
 
-        Empty if there are no commands from there on. Raises HistoryTrimmed, with the next stored index, where commands are
-        missing, and StorageDamaged at a damaged value.
+        The first row contains `from_index`, where 0 and 1 both mean the beginning. Yields nothing if there are no commands from
+        that index on. Raises HistoryTrimmed, with the next stored index, at a gap, and StorageDamaged at a corrupt row.
         """
         prefix = keys.history_document(self._shard, document)
         expected = max(from_index, 1)
@@ -86,7 +85,7 @@ class HistoryStore:
             found = stored_commands(key, keys.unseal(_HISTORY, key, value))
             if found.first_index != expected:
                 raise HistoryTrimmed(
-                    f"{document} at {epoch}.{expected} is not kept here; the next that is kept is {epoch}.{found.first_index}",
+                    f"this node has no history of {document} at {epoch}.{expected}; it resumes at {epoch}.{found.first_index}",
                     earliest=found.first_index,
                     epoch=epoch,
                 )
@@ -96,7 +95,7 @@ class HistoryStore:
                 return
 
     def epochs(self, document: DocumentId) -> list[int]:
-        """The epochs with stored commands, in order. Reads one key of each."""
+        """Return the epochs that have stored commands, in order. Reads one key per epoch."""
         prefix = keys.history_document(self._shard, document)
         found: list[int] = []
         start, end = prefix, keys.after_prefix(prefix)
@@ -106,7 +105,7 @@ class HistoryStore:
         return found
 
     def earliest_index(self, document: DocumentId, epoch: int) -> int | None:
-        """The oldest stored index of an epoch, or None. Reads only the key."""
+        """Return the first stored index of an epoch, or None. Reads only the key."""
         prefix = keys.history_document(self._shard, document)
         start, end = keys.history_entry(prefix, epoch, 0), keys.history_entry(prefix, epoch, keys.INDEX_MAX)
         for key, _ in self._engine.scan(_HISTORY, start, end, limit=1):
@@ -114,7 +113,7 @@ class HistoryStore:
         return None
 
     def bounds(self, document: DocumentId) -> tuple[tuple[int, int], tuple[int, int]] | None:
-        """The positions at which the oldest and the newest value begin, or None. Reads only the keys."""
+        """Return the starting positions of the oldest and the newest row, or None. Reads only the keys."""
         prefix = keys.history_document(self._shard, document)
         end = keys.after_prefix(prefix)
         found = [keys.history_position(key) for key, _ in self._engine.scan(_HISTORY, prefix, end, limit=1)]
@@ -122,26 +121,26 @@ class HistoryStore:
         return (found[0], found[-1]) if found else None
 
     def beside(self, shard: ShardId) -> HistoryStore:
-        """The history of another shard on this node."""
+        """Return the history store of another shard on this node."""
         return HistoryStore(self._engine, shard)
 
     def erase_before(self, batch: Batch, document: DocumentId, epoch: int, index: int) -> None:
-        """Delete all values that begin before a position, also those of earlier epochs."""
+        """Delete all rows that start before a position, including those of earlier epochs."""
         prefix = keys.history_document(self._shard, document)
         batch.delete_range(_HISTORY, prefix, keys.history_entry(prefix, epoch, index))
 
     def first(self, document: DocumentId) -> StoredCommands | None:
-        """The oldest value of a document. Raises StorageDamaged."""
+        """Return a document's oldest row. Raises StorageDamaged."""
         prefix = keys.history_document(self._shard, document)
         return self._one(prefix, keys.after_prefix(prefix))
 
     def last(self, document: DocumentId) -> StoredCommands | None:
-        """The newest value of a document. Raises StorageDamaged."""
+        """Return a document's newest row. Raises StorageDamaged."""
         prefix = keys.history_document(self._shard, document)
         return self._one(prefix, keys.after_prefix(prefix), reverse=True)
 
     def ending_at(self, document: DocumentId, position: tuple[int, int]) -> StoredCommands | None:
-        """The value whose last command is at this position. Raises StorageDamaged."""
+        """Return the row whose last command is at this position, if any. Raises StorageDamaged."""
         prefix, (epoch, index) = keys.history_document(self._shard, document), position
         start, end = keys.history_entry(prefix, epoch, 0), keys.history_entry(prefix, epoch, index + 1)
         found = self._one(start, end, reverse=True)
@@ -150,8 +149,9 @@ class HistoryStore:
     def between(
         self, document: DocumentId, start: tuple[int, int], until: tuple[int, int], limit_bytes: int
     ) -> list[StoredCommands]:
-        """The values from one position up to another, which is not among them: at least one, and as many as fit in so many
-        bytes. Empty if there are none. Raises StorageDamaged.
+        """Return the rows from `start` up to but excluding `until` that fit in `limit_bytes`, and at least one if any exists.
+
+        Raises StorageDamaged.
         """
         prefix = keys.history_document(self._shard, document)
         first, end = keys.history_entry(prefix, *start), keys.history_entry(prefix, *until)
@@ -159,15 +159,15 @@ class HistoryStore:
         return [stored_commands(key, keys.unseal(_HISTORY, key, value)) for key, value in pairs]
 
     def has_more_before(self, document: DocumentId, value: StoredCommands, limit_bytes: int) -> bool:
-        """Whether the values before this one take more than so many bytes. It reads little more than those."""
+        """Whether the rows before this one exceed `limit_bytes`. Reads little more than that limit."""
         return not self._keys_before(document, value, limit_bytes)[1]
 
     def remove(self, batch: Batch, document: DocumentId, value: StoredCommands) -> None:
-        """Delete one value."""
+        """Delete one row."""
         batch.delete(_HISTORY, keys.history_entry(keys.history_document(self._shard, document), *value.first))
 
     def cut_before(self, batch: Batch, document: DocumentId, value: StoredCommands) -> None:
-        """Delete everything before a value."""
+        """Delete all rows before this one."""
         found, all_found = self._keys_before(document, value, ONE_BY_ONE_BYTES)
         if all_found:
             for key in found:
@@ -177,34 +177,36 @@ class HistoryStore:
             batch.delete_range(_HISTORY, prefix, keys.history_entry(prefix, value.epoch, value.first_index))
 
     def _keys_before(self, document: DocumentId, value: StoredCommands, limit_bytes: int) -> tuple[list[bytes], bool]:
-        """The keys before that of a value, as many as fit in so many bytes with their values, and whether that is all."""
+        """Return the keys of the earlier rows that fit in `limit_bytes`, and whether those are all of them."""
         prefix = keys.history_document(self._shard, document)
         end = keys.history_entry(prefix, value.epoch, value.first_index)
         found = [key for key, _ in scan_bytes(self._engine, _HISTORY, prefix, end, limit_bytes)]
         return found, not found or next(self._engine.scan(_HISTORY, found[-1] + b"\0", end, limit=1), None) is None
 
     def cut(self, batch: Batch, document: DocumentId, epoch: int, from_index: int) -> None:
-        """Delete the values that begin at `from_index` of an epoch or later, so that the correct ones can replace them."""
+        """Delete the rows that start at (epoch, from_index) or later, so that the correct ones can replace them."""
         prefix = keys.history_document(self._shard, document)
         batch.delete_range(_HISTORY, keys.history_entry(prefix, epoch, from_index), keys.after_prefix(prefix))
 
     def scan_all(self, after_name: bytes | None, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """(name, body) pairs of the whole shard's history after a name (None or b"" for the beginning): at least one, and as
-        many as fit in `limit_bytes`. Empty at the end. For another node, which stores them with `put_named`. Raises
-        StorageDamaged."""
+        """Return a page of the shard's history as (name, body) pairs, for another node to store with `put_named`.
+
+        The page starts after `after_name` (None or b"" for the beginning) and holds as many rows as fit in `limit_bytes`, at
+        least one. It is empty at the end. Raises StorageDamaged.
+        """
         prefix = keys.history_shard(self._shard)
         start = prefix + after_name + b"\0" if after_name else prefix
         pairs = scan_bytes(self._engine, _HISTORY, start, prefix + b"\xff", limit_bytes)
         return [(key[len(prefix) :], keys.unseal(_HISTORY, key, value)) for key, value in pairs]
 
     def put_named(self, batch: Batch, name: bytes, body: bytes) -> None:
-        """Store a pair that `scan_all` returned on another node. Raises InvalidName; the batch is unchanged then."""
+        """Store a pair that `scan_all` returned on another node. Raises InvalidName, leaving the batch unchanged."""
         keys.check_history_name(name)
         key = keys.history_shard(self._shard) + name
         batch.put(_HISTORY, key, keys.seal(_HISTORY, key, body))
 
     def next_document(self, after: DocumentId | None) -> DocumentId | None:
-        """The next document with stored history, in order of names; None at the end. Reads one key."""
+        """Return the next document with stored history in name order, or None at the end. Reads one key."""
         shard = keys.history_shard(self._shard)
         start = shard if after is None else keys.after_prefix(keys.history_document(self._shard, after))
         for key, _ in self._engine.scan(_HISTORY, start, shard + b"\xff", limit=1):
@@ -212,8 +214,10 @@ class HistoryStore:
         return None
 
     def give(self, batch: Batch, document: DocumentId, heir: ShardId, limit_bytes: int) -> int:
-        """Move a document's history to another shard of this node, at most `limit_bytes` at a time. Returns how many values
-        moved; 0 when none are left. Raises StorageDamaged."""
+        """Move up to `limit_bytes` of a document's history to another shard on this node.
+
+        Returns the number of rows moved, which is 0 when none are left. Raises StorageDamaged.
+        """
         prefix = keys.history_document(self._shard, document)
         pairs = scan_bytes(self._engine, _HISTORY, prefix, keys.after_prefix(prefix), limit_bytes)
         for key, value in pairs:
@@ -235,9 +239,9 @@ class HistoryStore:
 
 
 def stored_commands(key: bytes, body: bytes) -> StoredCommands:
-    """One value by its key, with or without the shard. Raises StorageDamaged."""
+    """Decode a row, given its key with or without the shard prefix. Raises StorageDamaged."""
     if len(body) < _COUNT.size:
-        raise StorageDamaged(f"history value at {key.hex()} has no count", family=_HISTORY.value)
+        raise StorageDamaged(f"the history row at {key.hex()} has no command count", family=_HISTORY.value)
     return StoredCommands(*keys.history_position(key), _COUNT.unpack_from(body)[0], body[_COUNT.size :])
 
 

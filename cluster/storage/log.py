@@ -1,14 +1,14 @@
-"""The Raft log of a shard on disk, with its hard state and snapshot position.
+"""A shard's Raft log on disk, with its hard state and snapshot position.
 
-Each entry is one value in LOG. META has the hard state, the snapshot position, and one small value for each change of term. So
-`term` never reads the disk, and opening a log reads only its beginning and end. All changes go into the caller's batch, so that
-one write and one sync serve all shards of a node.
+Each entry is one value in LOG. META holds the hard state, the snapshot position, and one small value per term change, so `term`
+never reads the disk and opening a log reads only its two ends. All changes go into the caller's batch, so one write and one
+sync serve all shards on a node.
 
-Every entry is checked when it is read. `open` checks the newest ones, `verify` all of them. A log cannot know whether entries
-at its end were lost. The leader notices that, because the replica has acknowledged more.
+Every entry is verified when it is read. `open` verifies the latest entries, and `verify` all of them. A log cannot detect that
+entries at its end were lost. The leader detects that, because the replica had acknowledged more.
 
-Invariants: the first entry follows the snapshot, indexes are contiguous, terms never decrease. A missing or damaged entry
-raises StorageDamaged when it is read, and is never skipped.
+Invariants: the first entry follows the snapshot, indexes are contiguous, and terms never decrease. Reading a missing or corrupt
+entry raises StorageDamaged; it is never skipped.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine, Family
 
 TAIL_VERIFIED_ENTRIES = 64
-"""How many of the newest entries `open` checks."""
+"""The number of entries at the end of the log that `open` verifies."""
 SCAN_ENTRIES = 512
-"""How many entries are read at a time, so that a read with a limit in bytes reads little more than it returns."""
+"""The number of entries fetched at a time, which bounds how far a read goes beyond its byte limit."""
 
 NO_SNAPSHOT = SnapshotMeta(LogIndex(0), Term(0), Configuration(()))
 NO_HARD_STATE = HardState(Term(0), ReplicaId(0))
@@ -51,10 +51,10 @@ _Stored = TypeVar("_Stored", HardState, SnapshotMeta)
 
 
 class ShardLog:
-    """The stored log of one shard; implements `LogStorage` of cluster/raft/events.py. Made by `open`.
+    """The stored Raft log of one shard, which implements `cluster.raft.events.LogStorage`. Create it with `open`.
 
-    `persist` and `reset` fill a batch and change the fields here at once. The caller writes the batch before the log is read
-    again. If the write is refused, the caller drops this object and opens the log again.
+    `persist` and `reset` add to a batch and update this object immediately, so the caller must write the batch before it reads
+    the log again. If the write is rejected, the caller must discard this object and reopen the log.
     """
 
     __slots__ = (
@@ -75,17 +75,17 @@ class ShardLog:
         self._hard_state = NO_HARD_STATE
         self._snapshot = NO_SNAPSHOT
         self._last_index = LogIndex(0)
-        # Entry _term_starts[i] is the first one of term _terms[i]. The first of these may be before first_index.
-        # They are tuples, because they seldom change, and small ones take less memory than lists.
+        # Entry _term_starts[i] is the first of term _terms[i]. The first of these may precede first_index. Both are tuples
+        # because they rarely change, and small tuples use less memory than lists.
         self._term_starts: tuple[LogIndex, ...] = ()
         self._terms: tuple[Term, ...] = ()
 
     @classmethod
     def open(cls, engine: Engine, shard: ShardId) -> ShardLog:
-        """Open the log of a shard. It is empty for an unknown shard. The cost does not depend on the length of the log.
+        """Open a shard's log, which is empty for an unknown shard. The cost is independent of the log's length.
 
-        Raises StorageDamaged when a value in META is damaged, when the first entry does not follow the snapshot, or when one of
-        the newest TAIL_VERIFIED_ENTRIES is missing or damaged. Nothing is changed then.
+        Raises StorageDamaged, without changing anything, if a value in META is corrupt, the first entry does not follow the
+        snapshot, or one of the last TAIL_VERIFIED_ENTRIES entries is missing or corrupt.
         """
         log = cls(engine, shard)
         log._hard_state = log._load(keys.SHARD_HARD_STATE, _decode_hard_state) or NO_HARD_STATE
@@ -100,8 +100,10 @@ class ShardLog:
 
     @classmethod
     def open_damaged(cls, engine: Engine, shard: ShardId) -> tuple[ShardLog, bool]:
-        """Open a log without checking its entries, in order to remove the damaged ones. Also returns whether its hard state
-        could be read. Raises StorageDamaged if the snapshot position or the terms are unknown.
+        """Open a log without verifying its entries, so that corrupt ones can be removed.
+
+        Also returns whether the hard state is intact. Raises StorageDamaged if the snapshot position or the terms are
+        unreadable.
         """
         log, has_hard_state = cls(engine, shard), True
         try:
@@ -131,7 +133,7 @@ class ShardLog:
         return self._last_index
 
     def term(self, index: LogIndex) -> Term:
-        """See LogStorage.term. No disk access."""
+        """Implement `LogStorage.term`, without disk access."""
         if index == self._snapshot.index:
             return self._snapshot.term
         if not self._snapshot.index < index <= self._last_index:
@@ -139,7 +141,7 @@ class ShardLog:
         return self._terms[bisect_right(self._term_starts, index) - 1]
 
     def runs(self, first: LogIndex, last: LogIndex, bytes_max: int) -> list[Run]:
-        """See LogStorage.runs. Raises KeyError for entries outside of the log, StorageDamaged for a missing or damaged one."""
+        """Implement `LogStorage.runs`. Raises KeyError outside the log, and StorageDamaged for a missing or corrupt entry."""
         if not self._snapshot.index < first <= last <= self._last_index:
             raise KeyError((first, last))
         runs: list[Run] = []
@@ -157,10 +159,10 @@ class ShardLog:
         return runs
 
     def persist(self, batch: Batch, persist: Persist) -> None:
-        """Add a write of Raft to `batch`.
+        """Add a Raft write to `batch`.
 
-        Asserts what Raft guarantees: runs follow the log without a gap, terms never decrease, and no entry of the snapshot is
-        truncated.
+        Asserts Raft's guarantees: runs follow the log without a gap, terms never decrease, and no entry covered by the snapshot
+        is truncated.
         """
         if persist.truncate_from is not None:
             self._truncate(batch, persist.truncate_from)
@@ -177,18 +179,18 @@ class ShardLog:
             self._set_hard_state(batch, persist.hard_state)
 
     def reset(self, batch: Batch, snapshot: SnapshotMeta) -> None:
-        """Delete all entries and start after `snapshot`, which is being installed. The hard state stays."""
+        """Delete all entries and start the log after `snapshot`, which is being installed. The hard state is kept."""
         self._drop_entries(batch)
         self._set_snapshot(batch, snapshot)
         self._last_index = snapshot.index
 
     def verify(self) -> None:
-        """Check every entry. Reads the whole log. Raises StorageDamaged."""
+        """Read and verify every entry. Raises StorageDamaged."""
         for _ in self._entries(self.first_index, self._last_index):
             pass
 
     def checked_entries(self) -> Iterator[tuple[LogIndex, bytes | None]]:
-        """The index and payload of every entry. The payload is None if the entry is missing or damaged."""
+        """Yield the index and payload of every entry. The payload is None if the entry is missing or corrupt."""
         index = self.first_index
         while index <= self._last_index:
             try:
@@ -200,7 +202,7 @@ class ShardLog:
                 index = LogIndex(index + 1)
 
     def _truncate(self, batch: Batch, index: LogIndex) -> None:
-        assert index > self._snapshot.index, "what a snapshot stands for is never truncated"
+        assert index > self._snapshot.index, "entries covered by the snapshot must not be truncated"
         if index > self._last_index:
             return
         batch.delete_range(_LOG, keys.log_entry(self._shard, index), keys.log_entry(self._shard, keys.INDEX_MAX))
@@ -215,7 +217,7 @@ class ShardLog:
         assert payloads, "a run is never empty"
         assert index == self._last_index + 1, f"run starts at {index}, log ends at {self._last_index}"
         last_term = self.term(self._last_index)
-        assert term >= last_term, f"term falls from {last_term} to {term}"
+        assert term >= last_term, f"term decreases from {last_term} to {term}"
         if not self._terms or term != self._terms[-1]:
             _put_term_start(self._shard, index, term, batch)
             self._term_starts += (index,)
@@ -224,15 +226,15 @@ class ShardLog:
         self._last_index = run.last_index
 
     def _start_after(self, batch: Batch, snapshot: SnapshotMeta) -> None:
-        """Keep the entries after the snapshot if the log has its last entry, else delete the whole log (paper 7)."""
-        assert snapshot.index >= self._snapshot.index, "a snapshot position never goes back"
+        """Keep the entries after the snapshot if the log has its last entry, and otherwise delete the whole log (paper 7)."""
+        assert snapshot.index >= self._snapshot.index, "the snapshot index must not decrease"
         if snapshot.index > self._last_index or self.term(snapshot.index) != snapshot.term:
             self.reset(batch, snapshot)
             return
         next_index = snapshot.index + 1
         start, end = keys.log_entry(self._shard, self.first_index), keys.log_entry(self._shard, next_index)
         batch.delete_range(_LOG, start, end)
-        # The term of the first remaining entry may begin before it, and that start is still needed.
+        # Keep the start of the first remaining entry's term, even if it precedes that entry.
         stale = max(0, bisect_right(self._term_starts, next_index) - 1)
         if snapshot.index == self._last_index:
             stale = len(self._term_starts)
@@ -249,8 +251,8 @@ class ShardLog:
 
     def _set_hard_state(self, batch: Batch, hard_state: HardState) -> None:
         before = self._hard_state
-        assert hard_state.term >= before.term, "the term never falls"
-        assert hard_state.term > before.term or before.vote in (0, hard_state.vote), "a vote is given once a term"
+        assert hard_state.term >= before.term, "the term must not decrease"
+        assert hard_state.term > before.term or before.vote in (0, hard_state.vote), "at most one vote per term"
         key = keys.shard_meta(self._shard, keys.SHARD_HARD_STATE)
         batch.put(_META, key, keys.seal(_META, key, _encode(hard_state)))
         self._hard_state = hard_state
@@ -268,7 +270,7 @@ class ShardLog:
         try:
             return decode(body)
         except msgspec.DecodeError as error:
-            raise self._damaged(f"stored value {kind} is not of its type: {error}") from error
+            raise self._damaged(f"cannot decode the metadata value of kind {kind}: {error}") from error
 
     def _load_term_starts(self) -> None:
         start, end = keys.term_start(self._shard, 0), keys.term_start(self._shard, keys.INDEX_MAX)
@@ -278,13 +280,13 @@ class ShardLog:
             body = keys.unseal(_META, key, value)
             term = Term(_TERM.unpack(body)[0])
             if terms and term <= terms[-1]:
-                raise self._damaged(f"terms do not rise at {keys.term_start_index(key)}")
+                raise self._damaged(f"the term does not increase at index {keys.term_start_index(key)}")
             starts.append(keys.term_start_index(key))
             terms.append(term)
         self._term_starts, self._terms = tuple(starts), tuple(terms)
 
     def _find_last_index(self) -> LogIndex:
-        """Search from first_index on. From a lower key, the engine would go through all entries that were compacted."""
+        """Find the last index by scanning from first_index. A lower start would iterate over all compacted entries."""
         start, end = keys.log_entry(self._shard, self.first_index), keys.log_entry(self._shard, keys.INDEX_MAX)
         for key, _ in self._engine.scan(_LOG, start, end, limit=1):
             if keys.log_entry_index(key) != self.first_index:
@@ -294,12 +296,12 @@ class ShardLog:
         return self._snapshot.index
 
     def _check_terms(self) -> None:
-        """Check that the terms in META fit the entries in LOG."""
+        """Check that the terms in META are consistent with the entries in LOG."""
         if self._term_starts and self._term_starts[-1] > self._last_index:
             raise self._damaged(f"log ends at {self._last_index}, but a term began at {self._term_starts[-1]}")
         self._check_first_term()
         if self._last_index > self._snapshot.index and self._hard_state.term < self._terms[-1]:
-            raise self._damaged(f"an entry of term {self._terms[-1]}, but the hard state knows only {self._hard_state.term}")
+            raise self._damaged(f"an entry has term {self._terms[-1]}, but the hard state has term {self._hard_state.term}")
 
     def _check_first_term(self) -> None:
         if self._last_index == self._snapshot.index:
@@ -308,7 +310,7 @@ class ShardLog:
             raise self._damaged(f"the term of entry {self.first_index} is not known")
 
     def _entries(self, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
-        """Entries first..last, checked. Raises StorageDamaged at one that is missing, damaged or of another term."""
+        """Yield the verified entries first..last. Raises StorageDamaged if one is missing, corrupt or of the wrong term."""
         (_, seed), unpack = _prefix_and_seed(self._shard), _HEADER.unpack_from
         expected, end = first, keys.log_entry(self._shard, last + 1)
         while expected <= last:
@@ -318,7 +320,7 @@ class ShardLog:
                 if keys.log_entry_index(key) != expected:
                     break
                 if len(value) < _HEADER_BYTES:
-                    raise self._damaged(f"entry {expected} is cut short")
+                    raise self._damaged(f"entry {expected} is truncated")
                 checksum, term = unpack(value)
                 payload = value[_HEADER_BYTES:]
                 if checksum != crc32(payload, crc32(key[4:] + value[keys.CHECKSUM_BYTES : _HEADER_BYTES], seed)):
@@ -331,18 +333,18 @@ class ShardLog:
                 raise self._damaged(f"entry {expected} is missing")
 
     def _damaged(self, what: str) -> StorageDamaged:
-        return StorageDamaged(f"log of shard {self._shard}: {what}", shard=self._shard)
+        return StorageDamaged(f"the Raft log of shard {self._shard} is corrupt: {what}", shard=self._shard)
 
 
 def last_stored_entry(engine: Engine, shard: ShardId) -> LogIndex:
-    """The index of the last entry on disk, whatever state the log is in; 0 if there is none."""
+    """Return the index of the last entry on disk, even in a corrupt log, or 0 if there is none."""
     start, end = keys.log_entry(shard, 0), keys.log_entry(shard, keys.INDEX_MAX)
     return next((keys.log_entry_index(key) for key, _ in engine.scan(_LOG, start, end, limit=1, reverse=True)), LogIndex(0))
 
 
 def put_entries(shard: ShardId, run: Run, batch: Batch) -> None:
-    """Store entries, wherever they belong in their log. Only `found_log` may follow: an open log does not notice."""
-    # This loop runs once per entry, so it does only what is necessary. Batch.put is inlined for the same reason.
+    """Store entries at their indexes. An open ShardLog does not see them, so external callers must follow with `found_log`."""
+    # The loop runs once per entry, so it does minimal work and inlines Batch.put.
     (prefix, seed), packed_term, term = _prefix_and_seed(shard), _TERM.pack(run.term), run.term
     pack_index, pack_header, append = _INDEX.pack, _HEADER.pack, batch.operations.append
     size, index = 0, run.first_index
@@ -362,9 +364,10 @@ def found_log(
     batch: Batch,
     terms: Iterable[tuple[LogIndex, Term]] = (),
 ) -> None:
-    """Create the log of a new shard after a snapshot that was made without this log.
+    """Create the log of a new shard, starting after a snapshot that was built without this log.
 
-    terms: the first entry of each term, if `put_entries` has stored entries behind the snapshot; the first one begins there.
+    terms: the first index of each term, if `put_entries` has stored entries after the snapshot. The first term starts with the
+        first of those entries.
     """
     for kind, value in ((keys.SHARD_HARD_STATE, hard_state), (keys.SHARD_SNAPSHOT, snapshot)):
         key = keys.shard_meta(shard, kind)
@@ -374,7 +377,7 @@ def found_log(
 
 
 def erase_log(shard: ShardId, batch: Batch) -> None:
-    """Delete a shard's log, damaged or not, when its replica is removed from this node."""
+    """Delete a shard's log, even a corrupt one, when its replica is removed from this node."""
     _drop_entries(shard, batch)
     for kind in (keys.SHARD_HARD_STATE, keys.SHARD_SNAPSHOT):
         batch.delete(_META, keys.shard_meta(shard, kind))
@@ -386,7 +389,7 @@ def _put_term_start(shard: ShardId, first: LogIndex, term: Term, batch: Batch) -
 
 
 def _prefix_and_seed(shard: ShardId) -> tuple[bytes, int]:
-    """The prefix of all keys of a log, and its checksum. Not stored, to save memory: most logs of a node are idle."""
+    """Return a log's key prefix and the checksum of that prefix. They are not cached, to save memory for idle logs."""
     prefix = keys.log_entry(shard, 0)[:4]
     return prefix, crc32(prefix, keys.family_seed(_LOG))
 

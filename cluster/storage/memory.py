@@ -1,9 +1,9 @@
-"""An engine in memory, for simulation and tests. It has no files, but models exactly what a crash would leave.
+"""An in-memory storage engine for simulation and tests, which models exactly what a crash would leave on disk.
 
-After `crash`, all synced batches are there, and as many of the later ones as the caller chooses. Faults happen only when asked
-for: `fail_syncs`, `refuse_writes`, `corrupt`.
+After `crash`, all synced batches remain, plus as many later ones as the caller chooses. Faults occur only on request, through
+`fail_syncs`, `refuse_writes` and `corrupt`.
 
-Invariant: undoing the unsynced batches, newest first, gives exactly the durable content.
+Invariant: undoing the unsynced batches, newest first, yields exactly the durable state.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Undo = list[tuple[Family, bytes, bytes | None]]
 
 
 class _Table:
-    """One family: its values by key, and its keys in order."""
+    """One in-memory column family: a dictionary of values, and a sorted list of their keys."""
 
     __slots__ = ("keys", "values")
 
@@ -52,7 +52,7 @@ class _Table:
 
 
 class MemoryEngine:
-    """Engine (cluster/storage/engine.py) without files. Used by one thread."""
+    """An in-memory implementation of the storage `Engine`, with crash and fault injection. Not thread-safe."""
 
     __slots__ = ("_closed", "_refusal", "_sync_fails", "_tables", "_undo", "_undo_base")
 
@@ -66,12 +66,12 @@ class MemoryEngine:
 
     @property
     def batches_written(self) -> int:
-        """How many batches were written so far. `sync_through` takes such a number."""
+        """The number of batches written so far, which can be passed to `sync_through`."""
         return self._undo_base + len(self._undo)
 
     @property
     def unsynced_batches(self) -> int:
-        """How many batches a crash may lose."""
+        """The number of batches that a crash could lose."""
         return len(self._undo)
 
     def get(self, family: Family, key: bytes) -> bytes | None:
@@ -81,7 +81,7 @@ class MemoryEngine:
     def scan(
         self, family: Family, start: bytes, end: bytes, *, limit: int | None = None, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See Engine.scan. Later writes do not change the result."""
+        """Implement `Engine.scan`. Later writes do not affect the result."""
         self._check()
         assert limit is None or limit >= 0
         table = self._tables[family]
@@ -95,7 +95,7 @@ class MemoryEngine:
         return iter([(key, values[key]) for key in keys])
 
     def write(self, batch: Batch) -> None:
-        """See Engine.write. Raises the refusal that `refuse_writes` has set."""
+        """Implement `Engine.write`. Raises the error set by `refuse_writes`, if any."""
         self._check()
         if self._refusal is not None:
             raise self._refusal
@@ -112,28 +112,27 @@ class MemoryEngine:
         self._undo.append(undo)
 
     def sync(self) -> None:
-        """See Engine.sync."""
+        """Make all batches written so far durable."""
         self.sync_through(self.batches_written)
 
     def sync_through(self, batches: int) -> None:
-        """Make the first `batches` batches durable, like a sync that began after them and returns now."""
+        """Make the first `batches` batches durable, like a sync that started after them and completes now."""
         self._check()
         assert batches <= self.batches_written
         if self._sync_fails:
-            self._closed = SyncFailed("sync failed (asked for by a test)")
+            self._closed = SyncFailed("sync failed (injected fault)")
             raise self._closed
         if batches > self._undo_base:
             del self._undo[: batches - self._undo_base]
             self._undo_base = batches
 
     def close(self) -> None:
-        """Refuse further use. Unsynced batches are not lost: closing is no crash."""
+        """Reject further use. Unlike a crash, closing does not lose unsynced batches."""
         if self._closed is None:
             self._closed = StorageError("the engine is closed")
 
     def crash(self, keep: int = 0) -> MemoryEngine:
-        """The engine after a crash and a restart: with all synced batches and the first `keep` unsynced ones. This one is
-        closed."""
+        """Close this engine, and return the one that a restart would find: all synced batches and `keep` unsynced ones."""
         assert keep >= 0
         for undo in reversed(self._undo[keep:]):
             for family, key, before in reversed(undo):
@@ -147,15 +146,15 @@ class MemoryEngine:
         return found
 
     def fail_syncs(self) -> None:
-        """Let every sync fail from now on, like that of a broken disk."""
+        """Make every later sync fail, as on a broken disk."""
         self._sync_fails = True
 
     def refuse_writes(self, refusal: ClusterError | None) -> None:
-        """Make writes raise `refusal` (Overloaded, StorageFull), or accept them again with None."""
+        """Make writes raise `refusal` (Overloaded, StorageFull), or accept them again if it is None."""
         self._refusal = refusal
 
     def corrupt(self, family: Family, key: bytes, value: bytes) -> None:
-        """Change a stored value durably, like damage on a disk. The key must exist."""
+        """Overwrite a stored value durably to simulate disk corruption. The key must exist."""
         assert key in self._tables[family].values
         self._tables[family].values[key] = value
 

@@ -1,4 +1,4 @@
-"""Changes that lie over the content of an engine, in memory: a read sees the content as if they were in it."""
+"""An in-memory overlay of changes on top of an engine's data. Reads see the data as if the changes had been applied."""
 
 from __future__ import annotations
 
@@ -15,11 +15,12 @@ Pairs = Iterator[tuple[bytes, bytes]]
 
 
 class _Table:
-    """The changes of one family.
+    """The overlay's pending changes to one column family.
 
-    changed: the newest value of each key, None if it was deleted. gone: ranges that were deleted, each start with its end.
+    changed: the latest value of each key, or None if it was deleted.
+    gone: the deleted ranges, as a map from start to end.
 
-    Invariants: ranges neither overlap nor touch. A range hides what lies below, and never a key in `changed`.
+    Invariants: ranges neither overlap nor touch. A range hides the underlying data, but never a key in `changed`.
     """
 
     __slots__ = ("changed", "gone")
@@ -39,7 +40,7 @@ class _Table:
         self.gone[start] = end
 
     def hides(self, key: bytes) -> bool:
-        """Whether the value of this key below is not the present one."""
+        """Whether the overlay supersedes the underlying value of this key."""
         if key in self.changed:
             return True
         before = self.gone.bisect_right(key) - 1
@@ -47,7 +48,7 @@ class _Table:
 
 
 class Overlay:
-    """Changes of all families."""
+    """An in-memory layer of writes and deletions that reads merge with the data in the storage engine."""
 
     def __init__(self) -> None:
         self._tables = {family: _Table() for family in Family}
@@ -62,19 +63,19 @@ class Overlay:
                 table.delete_range(key, end)
 
     def hides(self, family: Family, key: bytes) -> bool:
-        """Whether `get` knows the value of this key, and not what lies below."""
+        """Whether the overlay supersedes the underlying value of this key, in which case `get` has the current one."""
         return self._tables[family].hides(key)
 
     def get(self, family: Family, key: bytes) -> bytes | None:
-        """The value of a key that is hidden below."""
+        """Return the current value of a key for which `hides` is true."""
         value: bytes | None = self._tables[family].changed.get(key)
         return value
 
     def scan(self, family: Family, start: bytes, end: bytes, below: Pairs, limit: int | None, reverse: bool) -> Pairs:
-        """See Engine.scan. below: all pairs of the content in this range and order."""
+        """Implement `Engine.scan` by merging with `below`, the underlying pairs in the same range and order."""
         table = self._tables[family]
         changed = [(key, table.changed[key]) for key in table.changed.irange(start, end, (True, False), reverse)]
-        seen = _Table()  # later writes do not change the result
+        seen = _Table()  # a copy, so that later writes do not affect the result
         seen.changed.update(changed)
         seen.gone.update(table.gone)
         present = ((key, value) for key, value in changed if value is not None)

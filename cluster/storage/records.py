@@ -1,15 +1,16 @@
-"""The stored records of a shard's documents, and an index of the documents that wait for something.
+"""Storage for the checkpoints of a shard's documents (records in identifiers), with an index of their pending work.
 
-A generation is a complete set of records. A snapshot is received into the next generation while the present one is still in
-use. The batch that resets the log also switches to it, with `set_generation`.
+A generation is a complete set of checkpoints. A snapshot is received into the next generation while the current one stays in
+use. The batch that resets the log also switches generations, with `set_generation`.
 
-This module does not read the records. A record contains the index of the last log entry that changed its document, and replay
-skips entries up to it. The caller also updates the index of waiting documents, in the same batch as the record.
+Checkpoints are opaque to this module. Each contains the index of the last log entry that changed its document, and replay skips
+entries up to that index. The caller updates the index of pending work in the same batch as the checkpoint.
 
-After a split, the records of the other half stay here for a while. `interval` hides them: no method returns a document whose
-key hash is outside, except `strangers`, which finds them for deletion.
+After a split, the checkpoints of the other half remain here for a while, and `interval` hides them. Only `get_hidden` and
+`strangers`, which finds them for deletion, return a document whose key hash is outside the interval.
 
-Invariant: a record is returned exactly as it was stored for this shard, generation and document, or StorageDamaged is raised.
+Invariant: a read returns a checkpoint exactly as it was stored for this shard, generation and document, or raises
+StorageDamaged.
 """
 
 from __future__ import annotations
@@ -48,12 +49,15 @@ _KINDS = (
 
 
 class Waiting(NamedTuple):
-    """What a document waits for, as the index beside its record says.
+    """A document's pending work and file references, which are indexed so that they can be found without loading it.
 
-    due_ms: the earliest time of an alarm or ask, in Unix milliseconds. asked: the principals that it asks, sorted. connected:
-    whether it has connections, which will end. woken: whether its links are followed while it is not in memory. sends: whether
-    something that it sent to other documents is on its way. files: hash and size of each large file that it names, sorted;
-    these wait for the document. repair: whether it is frozen until an operator repairs it.
+    due_ms: the earliest due time of an alarm or ask, in Unix milliseconds.
+    asked: the principals for which it has open asks, sorted.
+    connected: whether it has connections, which must eventually be closed.
+    woken: whether its links stay active while it is not in memory.
+    sends: whether it has messages in flight to other documents.
+    files: the hash and size of each large file that it references, sorted.
+    repair: whether it is frozen until an operator repairs it.
     """
 
     due_ms: int | None = None
@@ -69,26 +73,27 @@ NOT_WAITING = Waiting()
 
 
 class RecordStore:
-    """The records and the single values of one shard.
+    """The store of one shard's document checkpoints, their index, and the shard's metadata values.
 
-    generation: the present one; 0 for a new shard. interval: see above; None if nothing is hidden.
+    generation: the current set of checkpoints, which is 0 for a new shard.
+    interval: the range of key hashes that the shard owns. Documents outside it are hidden. None hides nothing.
     """
 
     __slots__ = ("_engine", "_generation", "_shard", "interval")
 
     def __init__(self, engine: Engine, shard: ShardId) -> None:
-        """Raises StorageDamaged when the stored generation is damaged."""
+        """Raise StorageDamaged if the stored generation is corrupt."""
         assert 0 <= shard <= keys.SHARD_MAX
         self._engine = engine
         self._shard = shard
         self.interval: Interval | None = None
         body = self._load(keys.SHARD_GENERATION)
         if body is not None and len(body) != _GENERATION.size:
-            raise StorageDamaged(f"generation of shard {shard} is not a number", shard=shard)
+            raise StorageDamaged(f"the checkpoint generation of shard {shard} is corrupt", shard=shard)
         self._generation: int = 0 if body is None else _GENERATION.unpack(body)[0]
 
     def beside(self, shard: ShardId) -> RecordStore:
-        """The records of another shard on this node."""
+        """Return the checkpoint store of another shard on this node."""
         return RecordStore(self._engine, shard)
 
     @property
@@ -96,13 +101,13 @@ class RecordStore:
         return self._generation
 
     def set_generation(self, batch: Batch, generation: int) -> None:
-        """Switch to another generation. Together with ShardLog.reset in one batch, this installs a snapshot."""
-        assert self._generation <= generation <= keys.GENERATION_MAX, "generations only rise"
+        """Switch to another generation. In one batch with `ShardLog.reset`, this installs a snapshot."""
+        assert self._generation <= generation <= keys.GENERATION_MAX, "the generation must not decrease"
         self._store(batch, keys.SHARD_GENERATION, _GENERATION.pack(generation))
         self._generation = generation
 
     def metadata(self) -> bytes | None:
-        """The shard's metadata, in the owner's encoding. Raises StorageDamaged."""
+        """Return the shard's metadata, in the caller's encoding. Raises StorageDamaged."""
         return self._load(keys.SHARD_METADATA)
 
     def put_metadata(self, batch: Batch, body: bytes) -> None:
@@ -110,65 +115,66 @@ class RecordStore:
         self._store(batch, keys.SHARD_METADATA, body)
 
     def written_through(self) -> LogIndex:
-        """All records contain the changes of entries up to this one; 0 if that is unknown."""
+        """Return the log index up to which all changes are in checkpoints, or 0 if it is unknown."""
         return self._load_index(keys.SHARD_WRITTEN)
 
     def newest_saved(self) -> LogIndex:
-        """The newest entry whose changes this replica has saved in some record; 0 if that is unknown."""
+        """Return the highest log index whose changes this replica has saved in any checkpoint, or 0 if it is unknown."""
         return self._load_index(keys.SHARD_SAVED)
 
     def put_newest_saved(self, batch: Batch, index: LogIndex) -> None:
-        """Store this index for the present generation, together with that record."""
+        """Store `newest_saved` for the current generation, in the same batch as that checkpoint."""
         self._store(batch, keys.SHARD_SAVED, _WRITTEN.pack(self._generation, index))
 
     def _load_index(self, kind: int) -> LogIndex:
         try:
             body = self._load(kind)
         except StorageDamaged:
-            return LogIndex(0)  # the records themselves say which entries they contain
+            return LogIndex(0)  # safe, because each checkpoint records which entries it includes
         generation, index = (0, 0) if body is None or len(body) != _WRITTEN.size else _WRITTEN.unpack(body)
         return LogIndex(index if generation == self._generation else 0)
 
     def put_written_through(self, batch: Batch, index: LogIndex) -> None:
-        """Store this index for the present generation, together with the last of those records or after it."""
+        """Store `written_through` for the current generation, no earlier than the last of the checkpoints that it covers."""
         self._store(batch, keys.SHARD_WRITTEN, _WRITTEN.pack(self._generation, index))
 
     def transfer_note(self, kind: int) -> bytes | None:
-        """A note of the shard, in its own encoding: about a snapshot that is being received (SHARD_PARTIAL), missing history
-        (SHARD_LACKING), damage (SHARD_DAMAGED), documents that leave it (SHARD_LEAVING), the archive (SHARD_ARCHIVED),
-        histories without a beginning (SHARD_CUT), isolated commands (SHARD_ISOLATIONS), or a power loss (SHARD_AMNESIA).
-        Raises StorageDamaged.
+        """Return one of the shard's status values, in the caller's encoding. Raises StorageDamaged.
+
+        The kinds are snapshot transfer progress (SHARD_PARTIAL), missing history (SHARD_LACKING), damage (SHARD_DAMAGED),
+        documents leaving the shard (SHARD_LEAVING), archive progress (SHARD_ARCHIVED), truncated histories (SHARD_CUT),
+        isolated commands (SHARD_ISOLATIONS) and a power loss (SHARD_AMNESIA).
         """
         return self._load(kind)
 
     def put_transfer_note(self, batch: Batch, kind: int, body: bytes | None) -> None:
-        """Replace a note, or delete it with None."""
+        """Replace a status value, or delete it if `body` is None."""
         if body is None:
             batch.delete(_META, keys.shard_meta(self._shard, kind))
         else:
             self._store(batch, kind, body)
 
     def put(self, batch: Batch, generation: int, document: DocumentId, body: bytes) -> None:
-        """Replace a document's record."""
+        """Replace a document's checkpoint."""
         key = keys.record(keys.records_prefix(self._shard, generation), document)
         batch.put(_RECORDS, key, keys.seal(_RECORDS, key, body))
 
     def delete(self, batch: Batch, generation: int, document: DocumentId) -> None:
-        """Remove a document's record."""
+        """Delete a document's checkpoint."""
         batch.delete(_RECORDS, keys.record(keys.records_prefix(self._shard, generation), document))
 
     def get(self, generation: int, document: DocumentId) -> bytes | None:
-        """A document's record, None when there is none. Raises StorageDamaged."""
+        """Return a document's checkpoint, or None if there is none. Raises StorageDamaged."""
         return self.get_hidden(generation, document) if self._owns(document) else None
 
     def get_hidden(self, generation: int, document: DocumentId) -> bytes | None:
-        """The same, also if the document has left this shard."""
+        """Return a document's checkpoint, even if the document has left this shard."""
         key = keys.record(keys.records_prefix(self._shard, generation), document)
         value = self._engine.get(_RECORDS, key)
         return None if value is None else keys.unseal(_RECORDS, key, value)
 
     def index(self, batch: Batch, generation: int, document: DocumentId, old: Waiting, new: Waiting) -> None:
-        """Update the index after what a document waits for changed from `old` to `new`."""
+        """Update the index after a document's pending work changed from `old` to `new`."""
         shard = self._shard
         if old.due_ms != new.due_ms:
             prefix = keys.waits_due(shard, generation)
@@ -201,13 +207,15 @@ class RecordStore:
                     batch.delete(_WAITS, key)
 
     def names_file(self, generation: int, hash: str) -> bool:
-        """Whether a document names this large file, also one that left with a split."""
+        """Whether any document references this large file, including documents that left in a split."""
         prefix = keys.waits_files(self._shard, generation, hash)
         return any(True for _ in self._engine.scan(_WAITS, prefix, keys.after_prefix(prefix), limit=1))
 
     def files(self, generation: int, after: bytes, limit: int) -> tuple[dict[str, int], bytes]:
-        """The sizes by hash of large files that documents name, as far as `limit` rows have them, and the name of the last row;
-        b"" at the end. after: that of the call before. Raises StorageDamaged.
+        """Return a page of the large files that documents reference, as sizes by hash, and a cursor for the next page.
+
+        A page covers `limit` index rows. `after` is the previous cursor, and the cursor is b"" at the end. Raises
+        StorageDamaged.
         """
         prefix = keys.waits_files(self._shard, generation)
         start = prefix + after + b"\0" if after else prefix
@@ -219,38 +227,44 @@ class RecordStore:
         return found, rows[-1][0][len(prefix) :] if len(rows) == limit else b""
 
     def connected(self, generation: int, after: bytes, limit: int) -> list[bytes]:
-        """The names (`keys.record_name`) of at most `limit` documents with connections, in order, after the name `after`.
-        Raises StorageDamaged."""
+        """Return up to `limit` names (`keys.record_name`) of documents with connections, in order, starting after `after`.
+
+        Raises StorageDamaged.
+        """
         return self._named(keys.waits_connected(self._shard, generation), after, limit)
 
     def woken(self, generation: int, after: bytes, limit: int) -> list[bytes]:
-        """The same for documents whose links are followed while they are not in memory. Raises StorageDamaged."""
+        """Like `connected`, for documents whose links stay active while they are not in memory."""
         return self._named(keys.waits_woken(self._shard, generation), after, limit)
 
     def sending(self, generation: int, after: bytes, limit: int) -> list[bytes]:
-        """The same for documents that sent something that is on its way. Raises StorageDamaged."""
+        """Like `connected`, for documents with outgoing messages in flight."""
         return self._named(keys.waits_sending(self._shard, generation), after, limit)
 
     def frozen(self, generation: int, after: bytes, limit: int) -> list[bytes]:
-        """The same for documents that are frozen until an operator repairs them. Raises StorageDamaged."""
+        """Like `connected`, for documents that are frozen until an operator repairs them."""
         return self._named(keys.waits_repair(self._shard, generation), after, limit)
 
     def _named(self, prefix: bytes, after: bytes, limit: int) -> list[bytes]:
-        """The names (`keys.record_name`) after a prefix in WAITS, after the name `after`."""
+        """Return the names (`keys.record_name`) under a WAITS prefix, starting after `after`."""
         start = prefix + after + b"\0" if after else prefix
         return self._waiting(prefix, start, keys.after_prefix(prefix), limit, keys.document_of)
 
     def due(self, generation: int, after: bytes, now_ms: int, limit: int) -> list[bytes]:
-        """The names (`keys.due_name`) of at most `limit` documents that are due by `now_ms`, in order of time, after the name
-        `after`. Raises StorageDamaged."""
+        """Return up to `limit` names (`keys.due_name`) of documents due by `now_ms`, in time order, starting after `after`.
+
+        Raises StorageDamaged.
+        """
         prefix = keys.waits_due(self._shard, generation)
         start = prefix + after + b"\0" if after else prefix
         end = prefix + keys.due_before(now_ms)
         return self._waiting(prefix, start, end, limit, lambda name: keys.due_of(name)[1])
 
     def asking(self, generation: int, space: str, principal: str, after_key: str, limit: int) -> list[str]:
-        """The keys of at most `limit` documents in a space that ask a principal something, after `after_key`. Raises
-        StorageDamaged."""
+        """Return up to `limit` keys of documents in a space with an open ask for a principal, starting after `after_key`.
+
+        Raises StorageDamaged.
+        """
         prefix = keys.waits_asked(self._shard, generation, space, principal)
         start = prefix + after_key.encode() + b"\0" if after_key else prefix
         names = self._waiting(prefix, start, keys.after_prefix(prefix), limit, lambda name: DocumentId(space, name.decode()))
@@ -259,7 +273,7 @@ class RecordStore:
     def _waiting(
         self, prefix: bytes, start: bytes, end: bytes, limit: int, document_of: Callable[[bytes], DocumentId]
     ) -> list[bytes]:
-        """The names after a prefix in WAITS."""
+        """Return the key suffixes under a WAITS prefix."""
         found = list(self._rows(_WAITS, start, end, limit, lambda key: document_of(key[len(prefix) :])))
         for key, value in found:
             keys.unseal(_WAITS, key, value)
@@ -272,7 +286,7 @@ class RecordStore:
     def _rows(
         self, family: Family, start: bytes, end: bytes, limit: int, document_of: Callable[[bytes], DocumentId]
     ) -> Iterator[tuple[bytes, bytes]]:
-        """At most `limit` pairs in order, without hidden ones. Fewer only at the end. Each is read when it is taken."""
+        """Lazily yield `limit` pairs in order, skipping hidden ones. There are fewer only at the end of the range."""
         if self.interval is None:
             return self._engine.scan(family, start, end, limit=limit)
         return islice((pair for pair in self._engine.scan(family, start, end) if self._owns(document_of(pair[0]))), limit)
@@ -280,8 +294,10 @@ class RecordStore:
     def scan(
         self, generation: int, space: str, key_prefix: str, after_key: str | None, limit: int
     ) -> Iterator[tuple[str, bytes]]:
-        """At most `limit` (key, body) pairs of a space, with a prefix and after `after_key` (None or "" for the beginning), in
-        order of the keys' UTF-8 bytes. Each is read when it is taken. Raises StorageDamaged at a damaged record."""
+        """Lazily yield up to `limit` (key, body) pairs of a space whose keys start with `key_prefix`, in UTF-8 byte order.
+
+        The scan starts after `after_key` (None or "" for the beginning). Raises StorageDamaged at a corrupt checkpoint.
+        """
         whole_space = keys.record(keys.records_prefix(self._shard, generation), DocumentId(space, ""))
         start = whole_space + key_prefix.encode()
         end = keys.after_prefix(start)
@@ -292,11 +308,13 @@ class RecordStore:
             yield key[len(whole_space) :].decode(), keys.unseal(_RECORDS, key, value)
 
     def scan_all(self, generation: int, after_key: bytes | None, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """(name, body) pairs of all spaces after the name `after_key` (None or b"" for the beginning): at least one, and as
-        many as fit in `limit_bytes`. Empty at the end. A name is `keys.record_name` of the document.
+        """Return a page of the checkpoints of all spaces, as (`keys.record_name`, body) pairs.
 
-        Each call sees the records at its own time. So a snapshot from several calls gets the log index of the first call, and
-        replay does the rest: it skips what a record contains already. Raises StorageDamaged.
+        The page starts after `after_key` (None or b"" for the beginning) and holds as many as fit in `limit_bytes`, at least
+        one. It is empty at the end. Raises StorageDamaged.
+
+        Each call sees the checkpoints at a different time. A snapshot built from several calls therefore takes the log index of
+        the first call, and replay skips the entries that each checkpoint already includes.
         """
         while True:
             pairs = self._scan_names(generation, after_key, limit_bytes)
@@ -306,8 +324,10 @@ class RecordStore:
             after_key = pairs[-1][0]
 
     def strangers(self, generation: int, after_key: bytes, limit_bytes: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """(name, body) pairs of the hidden records among the next `limit_bytes` of records after the name `after_key`, and the
-        last name that was read; b"" at the end. Raises StorageDamaged."""
+        """Scan the next `limit_bytes` of checkpoints after `after_key` for those that a split has moved to another shard.
+
+        Returns their (name, body) pairs and the last name read, which is b"" at the end. Raises StorageDamaged.
+        """
         pairs = self._scan_names(generation, after_key, limit_bytes)
         return [pair for pair in pairs if not self._owns(keys.document_of(pair[0]))], pairs[-1][0] if pairs else b""
 
@@ -318,14 +338,14 @@ class RecordStore:
         return [(key[len(prefix) :], keys.unseal(_RECORDS, key, value)) for key, value in pairs]
 
     def put_named(self, batch: Batch, generation: int, name: bytes, body: bytes) -> None:
-        """Store a pair that `scan_all` returned on another node. Raises InvalidName; the batch is unchanged then."""
+        """Store a pair that `scan_all` returned on another node. Raises InvalidName, leaving the batch unchanged."""
         keys.check_record_name(name)
         key = keys.records_prefix(self._shard, generation) + name
         batch.put(_RECORDS, key, keys.seal(_RECORDS, key, body))
 
     def drop_generation(self, batch: Batch, generation: int) -> None:
-        """Delete a generation, which must not be the present one."""
-        assert generation != self._generation, "the present generation is not dropped"
+        """Delete a generation, which must not be the current one."""
+        assert generation != self._generation, "the current generation must not be dropped"
         erase_generation(self._shard, generation, batch)
 
     def _load(self, kind: int) -> bytes | None:
@@ -354,21 +374,21 @@ def _put_single(batch: Batch, shard: ShardId, kind: int, body: bytes) -> None:
 
 
 def found_records(shard: ShardId, generation: int, metadata: bytes, lacking: bytes, batch: Batch) -> None:
-    """Create a new shard from a generation of records that is stored already."""
+    """Create a new shard from a generation of checkpoints that is already stored."""
     _put_single(batch, shard, keys.SHARD_GENERATION, _GENERATION.pack(generation))
     _put_single(batch, shard, keys.SHARD_METADATA, metadata)
     _put_single(batch, shard, keys.SHARD_LACKING, lacking)
 
 
 def erase_generation(shard: ShardId, generation: int, batch: Batch) -> None:
-    """Delete all records of a generation, with their index."""
+    """Delete all checkpoints of a generation, and their index."""
     prefix = keys.records_prefix(shard, generation)
     for family in (_RECORDS, _WAITS):
         batch.delete_range(family, prefix, keys.after_prefix(prefix))
 
 
 def erase_records(shard: ShardId, batch: Batch) -> None:
-    """Delete all records and single values of a shard, damaged or not, when its replica is removed from this node."""
+    """Delete all checkpoints and metadata of a shard, even corrupt ones, when its replica is removed from this node."""
     start, end = keys.records_prefix(shard, 0), keys.records_prefix(shard, keys.GENERATION_MAX) + b"\xff"
     for family in (_RECORDS, _WAITS):
         batch.delete_range(family, start, end)

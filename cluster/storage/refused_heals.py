@@ -1,8 +1,8 @@
-"""The heals that this node's replicas have refused. Such a replica has a state that the majority has outvoted.
+"""Markers for divergence repairs (heals) that this node's replicas could not apply, leaving their state in the minority.
 
-The refusal leaves no trace in the document, and the report on the divergence may never arrive. So a recovery reads these notes.
-They belong to the node, because a split can move the document to another shard. A note is obsolete once its document has
-reached the epoch of the heal.
+A rejected heal leaves no trace in the document, and the divergence report may never arrive, so a recovery reads these markers.
+They are stored per node, because a split can move the document to another shard. A marker is obsolete once its document has
+reached the heal's epoch.
 """
 
 from __future__ import annotations
@@ -19,7 +19,11 @@ _BODY = struct.Struct(">QQ")
 
 
 class RefusedHeal(NamedTuple):
-    """entry: the index of the heal in the log. epoch: the one that the majority has entered there."""
+    """A marker that this node could not apply a divergence repair (heal), so its copy of the document is in the minority.
+
+    entry: the log index of the heal.
+    epoch: the epoch that the majority entered at that index.
+    """
 
     document: DocumentId
     entry: LogIndex
@@ -27,18 +31,18 @@ class RefusedHeal(NamedTuple):
 
 
 def note(batch: Batch, heal: RefusedHeal) -> None:
-    """Store a refusal, in place of an earlier one of the same document."""
+    """Store a marker, replacing any earlier one for the same document."""
     key = keys.record(_PREFIX, heal.document)
     batch.put(Family.META, key, keys.seal(Family.META, key, _BODY.pack(heal.entry, heal.epoch)))
 
 
 def forget(batch: Batch, document: DocumentId) -> None:
-    """Delete the note of a repaired document."""
+    """Delete the marker of a repaired document."""
     batch.delete(Family.META, keys.record(_PREFIX, document))
 
 
 def stored(engine: Engine) -> list[RefusedHeal]:
-    """All notes, including obsolete ones. Raises StorageDamaged."""
+    """Return all markers, including obsolete ones. Raises StorageDamaged."""
     return [
         RefusedHeal(keys.document_of(key[len(_PREFIX) :]), *_BODY.unpack(keys.unseal(Family.META, key, value)))
         for key, value in engine.scan(Family.META, _PREFIX, keys.after_prefix(_PREFIX))

@@ -1,10 +1,10 @@
-"""A file that keeps room on the disk for the storage engine.
+"""The disk reserve: a ballast file that holds disk space for the storage engine.
 
-An engine without room cannot even note a vote, and a shard without votes has no leader that answers reads. Whoever fills the
-disk takes all that is free. So the engine writes to this file when a write does not fit (cluster/storage/reserve_log.py). The
-file is given up only when the engine cannot start without its room.
+An engine without free space cannot even persist a vote, and a shard without votes has no leader to serve reads. Any process
+that fills the disk takes all free space, so the engine writes into this file when a write does not fit
+(cluster/storage/reserve_log.py). The file is released only if the engine cannot start without its space.
 
-Invariant: the file holds nothing while it has its name. A release that does not know it, or a person, may delete it.
+Invariant: the file holds no data while it has this name, so an older release or an operator may safely delete it.
 """
 
 from __future__ import annotations
@@ -17,12 +17,16 @@ from typing import Final
 
 RESERVE_FILE: Final = "RESERVE"
 SMALLEST_SHARE: Final = 1 / 8
-"""It does not grow by smaller pieces."""
+"""The minimum increment by which the reserve grows, as a fraction of its target size."""
 ZEROS: Final = bytes(1 << 20)
 
 
 class Reserve:
-    """The reserve in a directory. size: how many bytes it keeps; with 0 there is none. free_bytes: measures the disk."""
+    """A ballast file that holds disk space for the storage engine to use when the disk is full.
+
+    size: the target size in bytes. 0 disables the reserve.
+    free_bytes: returns the free space on the disk.
+    """
 
     def __init__(self, directory: Path, size: int, free_bytes: Callable[[], int]) -> None:
         self.path = directory / RESERVE_FILE
@@ -31,18 +35,18 @@ class Reserve:
         self._length = 0
         """The length of the file."""
         self.held = 0
-        """How many bytes it keeps now. Less than its length where the file system compresses zeros."""
+        """The bytes that the file currently occupies. This is less than its length if the file system compresses zeros."""
 
     def open(self) -> None:
-        """Find the file of an earlier process."""
+        """Adopt the file left by an earlier process, shrinking it to the target size if necessary."""
         self._measure()
         if self._length > self._size:
             self._cut(self._size)
 
     def look(self) -> int:
-        """How much room the engine has, with the reserve. That takes up to half of it.
+        """Return the space available to the engine, including the reserve, and grow the reserve to at most half of that.
 
-        Raises OSError if the disk does not tell.
+        Raises OSError if the free space cannot be determined.
         """
         self._measure()
         room = self.free_bytes() + self.held
@@ -52,7 +56,7 @@ class Reserve:
         return room
 
     def give_up(self) -> None:
-        """Give the room back to the disk."""
+        """Release the reserved space."""
         self._cut(0)
 
     def _measure(self) -> None:
@@ -70,7 +74,7 @@ class Reserve:
         self._measure()
 
     def _extend(self, length: int) -> None:
-        """Without a file system that can do it, or a free file descriptor, it stays as it is until a later look."""
+        """Grow the file. If the file system cannot, or no file descriptor is free, leave it unchanged until the next `look`."""
         before = self._length
         try:
             file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
@@ -85,7 +89,7 @@ class Reserve:
 
 
 def _allocate(file: int, start: int, end: int) -> None:
-    """Give a part of a file its blocks. macOS has no call for that."""
+    """Allocate blocks for a range of a file. macOS has no posix_fallocate, so write zeros there."""
     if hasattr(os, "posix_fallocate"):
         os.posix_fallocate(file, start, end - start)
         return

@@ -1,12 +1,12 @@
-"""Goes on with RocksDB's write-ahead log in the room of the reserve, while the disk has none for RocksDB itself.
+"""A continuation of RocksDB's write-ahead log inside the disk reserve, used while the disk is full.
 
-RocksDB takes no writes after one that did not fit, and to recover it needs room that another program may take first. The file
-of the reserve has its room already. So it becomes the next log: it gets a name behind all others, and records in the format of
-RocksDB (cluster/storage/wal_recovery.py). Every release that opens the directory finds them there, after the older logs, and
-moves them to table files. The rest of the file has zeros, like a log whose end was never written.
+After a write fails for lack of space, RocksDB accepts no more writes, and its recovery needs space that another program may
+take first. The reserve file is already allocated, so it becomes the next log: it is renamed to sort after all others, and
+receives records in RocksDB's format (cluster/storage/wal_recovery.py). Any release that opens the directory replays them after
+the older logs and flushes them to table files. The rest of the file is zeros, like a log whose end was never written.
 
-Invariants: the log before it ends with a whole batch, durably, before this one has its name. So the order of the batches has no
-gap. The file takes no more than it had as the reserve.
+Invariants: the previous log durably ends with a complete batch before this file is renamed, so the sequence of batches has no
+gap. The file never grows beyond its size as the reserve.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.wal_recovery import Cut, apply_cuts, by_age, encode_batch, payloads, walk_log
 
 NUMBERS_AHEAD: Final = 1_000
-"""RocksDB still runs, and may give the next numbers to files of its own."""
+"""The gap in file numbers that is left for RocksDB, which is still running and may create files of its own."""
 _ADDED: Final = rb"\xc8\x01([\x00-\x7f])\xc9\x01%c%s"
-"""How the manifest says that a family was added: the number 200 with its own number, and 201 with its name."""
+"""The manifest record that adds a column family: tag 200 with the family's ID, and tag 201 with its name."""
 _PUT, _DELETION, _RANGE_DELETION = b"\x05", b"\x04", b"\x0e"
 
 
 def family_numbers(directory: Path) -> dict[Family, bytes]:
-    """The numbers of the families in RocksDB's records. Families that are not found are left out."""
+    """Return the ID of each column family in RocksDB's records, omitting families that are not in the manifest."""
     manifest = directory / (directory / "CURRENT").read_text("ascii").strip()
     added = b"".join(payloads(manifest.read_bytes()))
     numbers = {}
@@ -43,9 +43,9 @@ def family_numbers(directory: Path) -> dict[Family, bytes]:
 
 
 class ReserveLog:
-    """The log that was the reserve. Made by `begin`.
+    """A RocksDB write-ahead log that is written into the disk reserve while the disk is full. Create it with `begin`.
 
-    last_sequence: the number of the last change in it, or before it.
+    last_sequence: the sequence number of the last change in this log, or before it if it is empty.
     """
 
     def __init__(self, path: Path, file: int, size: int, last_sequence: int, numbers: dict[Family, bytes], cut: Cut) -> None:
@@ -60,14 +60,14 @@ class ReserveLog:
 
     @classmethod
     def begin(cls, reserve: Path, numbers: dict[Family, bytes], last_sequence: int) -> ReserveLog:
-        """Make all older logs durable, and let this file follow them.
+        """Make all older logs durable, and turn the reserve file into the next log.
 
-        last_sequence: of the database, in case that its newest log is empty. Raises StorageFull if the file cannot be used.
-        After an OSError it is unknown what is durable.
+        `last_sequence` is the database's, which is used if its latest log is empty. Raises StorageFull if the file cannot be
+        used. After an OSError, it is unknown which writes are durable.
         """
         *older, newest = sorted(reserve.parent.glob("*.log"), key=by_age)
         for log in older:
-            with contextlib.suppress(FileNotFoundError):  # RocksDB has just moved its content to table files
+            with contextlib.suppress(FileNotFoundError):  # RocksDB has just flushed it to table files
                 apply_cuts([Cut(log, log.stat().st_size)])
         data = newest.read_bytes()
         walk = walk_log(data)
@@ -75,8 +75,8 @@ class ReserveLog:
         apply_cuts([cut])
         try:
             path = reserve.rename(_name_ahead(newest))
-        except OSError as error:  # somebody deleted it, or its new name does not fit into the directory
-            raise StorageFull(f"{reserve} cannot be used: {error}") from error
+        except OSError as error:  # the file was deleted, or the directory has no space for the new name
+            raise StorageFull(f"cannot use the disk reserve {reserve}: {error}") from error
         sync_directory(path.parent)
         file = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
         last_sequence = last_sequence if walk.next_sequence is None else walk.next_sequence - 1
@@ -84,11 +84,11 @@ class ReserveLog:
 
     @property
     def left_bytes(self) -> int:
-        """How much it still takes."""
+        """The remaining capacity."""
         return self._size - self._end
 
     def write(self, batch: Batch, mark: bytes) -> None:
-        """Add a batch behind its mark. Raises StorageFull if it does not fit; it is not there then."""
+        """Append a batch, preceded by its durability marker. Raises StorageFull, without effect, if it does not fit."""
         numbers = self._numbers
         changes = [_RANGE_DELETION, numbers[Family.META], _sized(mark), _sized(mark)]
         count = 1
@@ -103,40 +103,42 @@ class ReserveLog:
                 continue
             count += 1
         if count == 1:
-            return  # as in RocksEngine
+            return  # skip an empty batch, as RocksEngine does
         records = encode_batch(self._end, self.last_sequence + 1, count, b"".join(changes))
         if len(records) > self.left_bytes:
-            raise StorageFull(f"write: {self._path} has {self.left_bytes} bytes left, and a batch needs {len(records)}")
+            raise StorageFull(f"cannot write {len(records)} bytes: the disk reserve {self._path} has {self.left_bytes} left")
         try:
             written = 0
             while written < len(records):
                 written += os.pwrite(self._file, records[written:], self._end + written)
-        except OSError as error:  # some file systems need new room to replace zeros
+        except OSError as error:  # some file systems need new space to overwrite zeros
             os.ftruncate(self._file, self._end)
             self._size = self._end
-            raise StorageFull(f"write: {self._path}: {error}") from error
+            raise StorageFull(f"cannot write to {self._path}: {error}") from error
         self._end += len(records)
         self.last_sequence += count
 
     def sync(self) -> None:
-        """Make all that was written durable. Raises OSError."""
+        """Make all writes so far durable. Raises OSError."""
         os.fdatasync(self._file)
 
     def database_closed(self) -> None:
-        """RocksDB has closed its files. That may have given the log before this one its old length."""
+        """Truncate the previous log again, because RocksDB may have restored its old length when it closed."""
         if self._cut.path.exists():
             apply_cuts([self._cut])
 
     def move_ahead(self) -> None:
-        """Stay the newest log after a recovery that failed. That may have taken numbers, and noted that it needs no log before
-        them. Then what is here is found twice, which changes nothing.
+        """Rename this log so that it stays the latest after a failed recovery.
+
+        That recovery may have used up file numbers and marked all earlier logs as obsolete. This log's changes may then be
+        replayed twice, which is harmless.
         """
         newest = max(self._path.parent.glob("*.log"), key=by_age)
         self._path = self._path.rename(_name_ahead(newest))
         sync_directory(self._path.parent)
 
     def close(self) -> None:
-        """Release the file. Its content stays."""
+        """Close the file, keeping its contents."""
         os.close(self._file)
 
 
@@ -145,7 +147,7 @@ def _name_ahead(newest: Path) -> Path:
 
 
 def _sized(text: bytes) -> bytes:
-    """The text behind its length, which has seven bits in each byte."""
+    """Prefix the bytes with their length as a varint."""
     length, head = len(text), bytearray()
     while length > 0x7F:
         head.append(length & 0x7F | 0x80)

@@ -1,24 +1,24 @@
-"""The durable engine: one RocksDB for each node, with a column family for each `Family` and one write-ahead log.
+"""The durable storage engine: one RocksDB per node, with a column family for each `Family` and one write-ahead log.
 
-`write` appends to the write-ahead log without waiting for the disk. `sync` is one fdatasync of that log. It releases the
-interpreter lock, so it can run in another thread. A stalled RocksDB refuses writes (Overloaded) and does not block.
+`write` appends to the write-ahead log without waiting for the disk. `sync` is one fdatasync of that log. It releases the GIL,
+so it can run in another thread. During a RocksDB write stall, writes fail with Overloaded instead of blocking.
 
-On a full disk RocksDB accepts no more writes after one that did not fit. Then the engine writes to its reserve
-(cluster/storage/reserve_log.py), and keeps these changes in memory for reads. When the disk has room for what is in memory, the
-engine recovers as after a crash.
+After a write fails on a full disk, RocksDB accepts no more writes. The engine then writes to its disk reserve
+(cluster/storage/reserve_log.py), and keeps those changes in memory for reads. Once the disk has enough space to flush them, the
+engine recovers as it would after a crash.
 
-The directory has these files beside RocksDB's own:
+The directory has these files in addition to RocksDB's own:
 
-    FORMAT    a copy of the layout's version, written last when the directory is created
+    FORMAT    a copy of the layout version, written last when the directory is created
     OWNER     locked while a process uses the directory
-    SYNCED    the number of a durable change. If the write-ahead log ends before it, durable changes were lost. Without the file
-              this would look like an unfinished last write. Each batch also says what was durable before it
-              (cluster/storage/wal_recovery.py), because a power cut may take the newest content of this file.
-    RESERVE   room for what is written while the disk has none (cluster/storage/reserve.py)
-    ERASED    large files that are deleted, and whose bytes may still be in other files here (cluster/storage/erased.py)
+    SYNCED    the sequence number of a durable change. If the write-ahead log ends before it, durable changes were lost, which
+              would otherwise look like a torn last write. A power loss may lose this file's latest update, so each batch also
+              records the last durable change (cluster/storage/wal_recovery.py).
+    RESERVE   space for writes while the disk is full (cluster/storage/reserve.py)
+    ERASED    deleted large files whose bytes may still be in other files here (cluster/storage/erased.py)
 
-Invariants: after a failed sync, or any error after which it is unknown what is durable, every call raises that error. A
-directory that is in use, too new or damaged is not changed, except that writes which were never synced may be gone.
+Invariants: after a failed sync, or any error that leaves durability unknown, every call raises that error. A directory that is
+in use, too new or corrupt is not modified, except that unsynced writes may be discarded.
 """
 
 from __future__ import annotations
@@ -67,15 +67,15 @@ STALL_RETRY_AFTER_MS = 50
 RECLAIM_PAUSE_MS: Final = 5_000.0
 RECLAIM_PAUSE_MS_MAX: Final = 300_000.0
 SCRUB_PAUSE_MS: Final = 60_000.0
-"""Each time all families are flushed, so many erased files share one."""
+"""The minimum interval between scrubs. Each flushes all families, so many deleted files should share one."""
 RECOVERY_PAUSE_MS: Final = 1_000.0
-"""A disk may tell of room that this user does not get. A recovery blocks the node, so it is not tried all the time."""
+"""The minimum interval between recoveries, which block the node. A disk may report space that this user cannot use."""
 RECOVERY_SLACK_BYTES: Final = 2 * MIB
-"""For the small files that RocksDB makes when it opens a directory."""
+"""Extra space for the small files that RocksDB creates when it opens a directory."""
 FULL: Final = (errno.ENOSPC, errno.EDQUOT)
-"""A disk is full for a user who has reached a quota."""
+"""An exceeded quota counts as a full disk."""
 FILE_NUMBER: Final = re.compile(r"^ (\d+):", re.MULTILINE)
-"""The number of each table file in RocksDB's list of a family's files."""
+"""Matches the number of each table file in RocksDB's listing of a column family."""
 FORMAT_FILE = "FORMAT"
 OWNER_FILE = "OWNER"
 SYNCED_FILE = "SYNCED"
@@ -84,12 +84,13 @@ _log = logging.getLogger(__name__)
 
 @dataclass(slots=True, frozen=True)
 class RocksSettings:
-    """The settings for operators. All others are chosen here, for a small machine.
+    """The RocksDB settings that operators can configure. All other options are fixed, and tuned for a small machine.
 
-    reserve_bytes: room on the disk that only this engine may use. It should hold what is in memtables.
-    block_cache_bytes: memory for blocks of all families. memtable_bytes: memory for data that is not in table files yet.
-    wal_bytes_max: the size of the write-ahead logs at which the oldest memtable is flushed. It limits the time to open.
-    open_files_max: table files that are kept open; -1 for all.
+    reserve_bytes: the disk space reserved for this engine. It should be enough to hold the memtables.
+    block_cache_bytes: the size of the block cache, which all column families share.
+    memtable_bytes: the memory for data that has not been flushed to table files.
+    wal_bytes_max: the total write-ahead log size at which the oldest memtable is flushed. It bounds the startup time.
+    open_files_max: the maximum number of open table files, or -1 for no limit.
     """
 
     reserve_bytes: int = 0
@@ -100,7 +101,7 @@ class RocksSettings:
 
 
 class RocksEngine:
-    """Engine (cluster/storage/engine.py) over RocksDB. Made by `open`."""
+    """The RocksDB implementation of the storage `Engine`. Create it with `open`."""
 
     __slots__ = (
         "_database",
@@ -138,24 +139,24 @@ class RocksEngine:
         self._reserve = reserve
         self._failure: ClusterError | None = None
         self._overflow: StorageFull | None = None
-        """Why RocksDB takes no writes."""
+        """The error after which RocksDB stopped accepting writes."""
         self._reserve_log: ReserveLog | None = None
-        """Takes the writes instead."""
+        """The log that receives writes while RocksDB does not."""
         self._overlay = Overlay()
-        """What is in that log."""
+        """The changes in the reserve log, for reads."""
         self._recovery_due_ms: float | None = None
-        """When `room` may recover. It has the time, and sets this."""
+        """When `room` may next attempt a recovery. Only `room` knows the time, so it sets this."""
         self._syncing = threading.Lock()
         """Held during a sync, and while the database is replaced."""
         self._reclaiming = threading.Lock()
-        """Held during a compaction of `reclaim` or `scrub`, and while the database is closed."""
+        """Held during a compaction by `reclaim` or `scrub`, and while the database is being closed."""
         self._reclaimer: threading.Thread | None = None
         self._reclaim_pause_ms = RECLAIM_PAUSE_MS
         self._reclaim_due_ms = 0.0
         self._erased = ErasedRanges(path)
         self._scrub_due_ms = 0.0
         self._scrubbed = 0
-        """How many of the erased ranges the last `scrub` has finished."""
+        """The number of erased ranges that the last `scrub` completed."""
         self._synced = -1
         self._write_options = WriteOptions()
         self._write_options.no_slowdown = True
@@ -163,8 +164,9 @@ class RocksEngine:
         self._synced = os.open(path / SYNCED_FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
 
     def _open_with_room(self) -> None:
-        """Cut off what a crash left unfinished, and open the database. That writes all that is in its logs to table files, so
-        it may take the reserve.
+        """Truncate writes that a crash left incomplete, and open the database.
+
+        Opening flushes the write-ahead logs to table files, so it may need to release the disk reserve.
         """
         apply_cuts(find_cuts(self._path, _noted(self._path)))
         try:
@@ -177,12 +179,12 @@ class RocksEngine:
         self._fill_reserve()
 
     def _fill_reserve(self) -> None:
-        """The logs are deleted when the database is open. The reserve takes their room before others do."""
+        """Refill the reserve with the space of the logs that opening deleted, before another process takes it."""
         with contextlib.suppress(OSError):
             self._reserve.look()
 
     def _open_database(self, *, for_reads: bool = False) -> None:
-        """Recover what the directory holds. for_reads: it needs no room then, and takes no writes."""
+        """Open the database and recover its logs. With `for_reads`, open it read-only, which needs no disk space."""
         path, settings = self._path, self._settings
         access = AccessType.read_only() if for_reads else AccessType.read_write()
         try:
@@ -192,7 +194,7 @@ class RocksEngine:
         _check_synced(path, self._database)
         if not for_reads:
             self._process = os.urandom(PROCESS_BYTES)
-            self._durable: int = self._database.latest_sequence_number()  # RocksDB has moved all that it found to table files
+            self._durable: int = self._database.latest_sequence_number()  # recovery has flushed everything to table files
         self._families: dict[Family, Rdict] = {f: self._database.get_column_family(f.value) for f in Family}
         self._handles: dict[Family, ColumnFamily] = {f: self._database.get_column_family_handle(f.value) for f in Family}
         self._numbers = family_numbers(path)
@@ -207,8 +209,9 @@ class RocksEngine:
     ) -> RocksEngine:
         """Open a directory, or create it if it does not exist or is empty.
 
-        free_bytes: replaces the free space of the disk, for tests. Raises DirectoryInUse, FormatTooNew, StorageDamaged (also
-        when the database of a used directory is missing), StorageFull or StorageError. The content is unchanged then.
+        `free_bytes` overrides the measurement of free disk space, for tests. Raises DirectoryInUse, FormatTooNew,
+        StorageDamaged (including when a used directory has lost its database), StorageFull or StorageError, leaving the data
+        unchanged.
         """
         path.mkdir(parents=True, exist_ok=True)
         owner = _lock(path)
@@ -231,7 +234,7 @@ class RocksEngine:
         return engine
 
     def get(self, family: Family, key: bytes) -> bytes | None:
-        """See Engine.get. Raises StorageDamaged when the block with the key is corrupt."""
+        """Return a key's value, or None. Raises StorageDamaged if the block that holds the key is corrupt."""
         if self._failure is not None:
             raise self._failure
         if self._reserve_log is not None and self._overlay.hides(family, key):
@@ -245,7 +248,7 @@ class RocksEngine:
     def scan(
         self, family: Family, start: bytes, end: bytes, *, limit: int | None = None, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See Engine.scan. Later writes do not change the result. Raises StorageDamaged at a corrupt block."""
+        """Implement `Engine.scan`. Later writes do not affect the result. Raises StorageDamaged at a corrupt block."""
         if self._failure is not None:
             raise self._failure
         assert limit is None or limit >= 0
@@ -260,8 +263,11 @@ class RocksEngine:
         return self._overlay.scan(family, start, end, _pairs(cursor, start, end, None, reverse), limit, reverse)
 
     def write(self, batch: Batch) -> None:
-        """See Engine.write. If the disk is full (ENOSPC), and there is no reserve any more, writes raise StorageFull until the
-        directory is opened again. The batch may be there then or not."""
+        """Implement `Engine.write`.
+
+        If the disk is full (ENOSPC) and no reserve is left, writes raise StorageFull until the directory is reopened. The
+        failed batch may or may not be present after that.
+        """
         if self._reserve_log is None:
             try:
                 self._write(batch)
@@ -269,7 +275,7 @@ class RocksEngine:
             except StorageFull:
                 if not self._reserve.held or len(self._numbers) < len(Family):
                     raise
-                self._begin_reserve_log()  # if the batch is there already, it changes nothing
+                self._begin_reserve_log()  # rewriting the batch is harmless if RocksDB already logged it
         self._write_to_reserve(batch)
 
     def _write(self, batch: Batch) -> None:
@@ -292,14 +298,15 @@ class RocksEngine:
                 if family is Family.BUNDLES:
                     self._erased.add(key, end)
         if changes.len() == 1:
-            return  # RocksDB does not count a batch that changes nothing when it recovers it
+            return  # RocksDB's recovery does not count a batch that changes nothing
         try:
             self._database.write(changes, self._write_options)
         except Exception as error:
             refusal = _typed(error, "write")
             if isinstance(refusal, Overloaded) and self._database.property_int_value("rocksdb.background-errors"):
-                refusal = StorageFull(f"write: {error}, because what is in memory did not fit on the disk")  # it would not end
-            # RocksDB accepts no writes after one that failed. With a full disk, reads still work.
+                # this stall would never end
+                refusal = StorageFull(f"cannot write: no disk space to flush the memtables ({error})")
+            # RocksDB accepts no writes after a failed one. If the cause is a full disk, reads still work.
             if isinstance(refusal, StorageFull):
                 self._overflow = refusal
             elif isinstance(refusal, StorageError):
@@ -307,9 +314,9 @@ class RocksEngine:
             raise refusal from error
 
     def _begin_reserve_log(self) -> None:
-        """Raises SyncFailed if it is unknown what is durable."""
+        """Redirect writes to the disk reserve. Raises SyncFailed if it is unknown which writes are durable."""
         _log.warning(
-            "the disk of %(path)s is full: the storage engine writes to its reserve (%(reserve)s)",
+            "the disk of %(path)s is full: writing to the disk reserve (%(reserve)s)",
             log_event("disk_full", path=self._path, reserve=self._overflow),
         )
         with self._syncing:
@@ -335,9 +342,9 @@ class RocksEngine:
                 self._erased.add(key, end)
 
     def _open_again(self) -> None:
-        """Raises StorageFull, and the engine has failed then."""
+        """Reopen the database. If that fails, raise StorageFull and leave the engine unusable."""
         with self._syncing:
-            self._database.cancel_all_background(False)  # else closing waits a second for an attempt to go on
+            self._database.cancel_all_background(False)  # otherwise closing waits a second for an automatic recovery attempt
             self._close_database()
             try:
                 self._open_with_room()
@@ -347,8 +354,9 @@ class RocksEngine:
             self._overflow = None
 
     def _leave_reserve_log(self, log: ReserveLog) -> None:
-        """Open the database again, which moves all that is in its logs to table files. If others take the room before that, the
-        reserve stays in use.
+        """Reopen the database, which flushes all logs to table files.
+
+        If another process takes the free space first, the reserve log stays in use.
         """
         with self._syncing:
             self._recovery_due_ms = None
@@ -373,11 +381,13 @@ class RocksEngine:
             self._reserve_log = self._overflow = None
             self._overlay = Overlay()
         self._fill_reserve()
-        _log.warning("the disk of %(path)s has room again", log_event("disk_has_room", path=self._path))
+        _log.warning("the disk of %(path)s has free space again", log_event("disk_has_room", path=self._path))
 
     def room(self, now_ms: float) -> int:
-        """How many bytes this engine may still write, with its reserve. When there is room, this also fills the reserve, or
-        ends its use. Raises OSError if the disk does not tell.
+        """Return how many bytes this engine can still write, including its reserve.
+
+        If the disk has space, this also refills the reserve or switches back from the reserve log. Raises OSError if the free
+        space cannot be determined.
         """
         log = self._reserve_log
         if log is not None and self._recovery_due_ms is None:
@@ -390,13 +400,14 @@ class RocksEngine:
 
     @property
     def reserved_bytes(self) -> int:
-        """How much of the disk is kept for this engine now."""
+        """The disk space currently reserved for this engine."""
         return self._reserve.held if self._reserve_log is None else self._reserve_log.left_bytes
 
     def sync(self) -> None:
-        """See Engine.sync. It may run in another thread while the owner's thread reads and writes.
+        """Implement `Engine.sync`. It may run in another thread while the owner's thread reads and writes.
 
-        Raises StorageFull if a write did not fit on the disk at the same time. Nothing is lost then: sync again after it.
+        Raises StorageFull if a concurrent write ran out of disk space. No data is lost, and the caller syncs again after that
+        write.
         """
         with self._syncing:
             if self._failure is not None:
@@ -409,18 +420,19 @@ class RocksEngine:
                 else:
                     log.sync()
             except Exception as error:
-                if "Writer has previous error" in str(error):  # it did not try
-                    raise StorageFull(f"sync of {self._path}: a write did not fit") from error
+                if "Writer has previous error" in str(error):  # RocksDB did not attempt the sync
+                    raise StorageFull(f"cannot sync {self._path}: a write ran out of disk space") from error
                 self._failure = SyncFailed(f"sync of {self._path} failed: {error}")
                 raise self._failure from error
             self._durable = change
-        # This file is not synced, because an older number in it does no harm: it only detects less. Some file systems need room
-        # to replace it. One less is noted, because RocksDB does not count the mark of the last batch when it recovers.
+        # This file is not synced, because a stale number only makes detection weaker. The write can fail on file systems that
+        # need free space to overwrite. The number is one less because RocksDB's recovery does not count the last batch's
+        # marker.
         with contextlib.suppress(OSError):
             os.pwrite(self._synced, b"%020d\n" % (change - 1), 0)
 
     def flush(self, families: Iterable[Family] = tuple(Family)) -> None:
-        """Write these families to table files, so that the next start has less to recover. Blocks."""
+        """Flush these families to table files, so that the next startup has less to recover. Blocks until done."""
         if self._failure is not None:
             raise self._failure
         try:
@@ -430,18 +442,18 @@ class RocksEngine:
             raise _typed(error, "flush") from error
 
     def begin_flush(self) -> None:
-        """The same in the background, and without an error: RocksDB does it by itself when it has to."""
+        """Start flushing all families in the background. Errors are ignored, because RocksDB flushes when it must anyway."""
         if self._failure is None:
             with contextlib.suppress(Exception):
                 for family in self._families.values():
                     family.flush(False)
 
     def reclaim(self, now_ms: float) -> None:
-        """Begin to give the room of what was deleted back to the disk. Ask now and then while there is too little.
+        """Start a compaction to free the space of deleted data. Call it periodically while disk space is low.
 
-        RocksDB itself does it only when more is written, which a full disk does not take. After a compaction that did not fit,
-        it waits for room for all that the next one reads, also if that is deleted. So the database is opened again first; the
-        pause before that doubles.
+        RocksDB compacts only in response to writes, which a full disk does not accept. After a compaction runs out of space,
+        RocksDB waits until there is space for all inputs of the next one, even deleted data. In that case the database is
+        reopened first, with exponential backoff.
         """
         if now_ms < self._reclaim_due_ms or not self._may_compact:
             return
@@ -454,7 +466,7 @@ class RocksEngine:
         self._in_background(self._reclaim)
 
     def scrub(self, now_ms: float) -> None:
-        """Begin to take the bytes of erased files off the disk. Ask now and then while it has room."""
+        """Start purging the bytes of deleted files from the disk. Call it periodically while the disk has space."""
         if not self._may_compact:
             return
         if self._scrubbed:
@@ -474,7 +486,7 @@ class RocksEngine:
                 compact()
             except Exception as error:
                 _log.warning(
-                    "%(path)s: the room of deleted data is not free yet: %(why)s",
+                    "cannot reclaim the space of deleted data in %(path)s yet: %(why)s",
                     log_event("disk_not_tidied", path=self._path, why=error),
                 )
 
@@ -482,12 +494,15 @@ class RocksEngine:
         self._reclaimer.start()
 
     def _reclaim(self) -> None:
-        """Compact the files in which something is deleted. Others are left alone, so it costs little if nothing is."""
+        """Compact only the table files that contain deletions, so the cost is low if there are none."""
         for family in Family:
             self._compact(family, self._deleted(family))
 
     def _scrub(self, ranges: list[KeyRange]) -> None:
-        """The bytes may be in a write-ahead log too, which stays until all families have what it holds in table files."""
+        """Flush all families and compact the ranges.
+
+        A write-ahead log may hold the bytes too, until all families are flushed.
+        """
         for family in Family:
             with self._reclaiming:
                 if self._takes_writes:
@@ -503,7 +518,7 @@ class RocksEngine:
                     self._families[family].compact_range(start, end)
 
     def _deleted(self, family: Family) -> list[KeyRange]:
-        """The ranges of the files in which something is deleted, after a flush, because new deletions are in memory."""
+        """Return the key ranges of the table files that contain deletions, after flushing recent deletions from memory."""
         with self._reclaiming:
             if not self._takes_writes:
                 return []
@@ -521,14 +536,14 @@ class RocksEngine:
         return self._failure is None and self._overflow is None
 
     def memory_bytes(self) -> int:
-        """What buffers and the cache take now. They fill up to their limits and stay there."""
+        """Return the memory used by memtables and the block cache, which grow to their limits and stay there."""
         if self._failure is not None:
             return 0
         buffers = sum(family.property_int_value("rocksdb.cur-size-all-mem-tables") or 0 for family in self._families.values())
         return buffers + (self._database.property_int_value("rocksdb.block-cache-usage") or 0)
 
     def close(self) -> None:
-        """Release the directory. A second call does nothing."""
+        """Close the database and unlock the directory. Idempotent."""
         if self._owner < 0:
             return
         if self._failure is None:
@@ -547,10 +562,10 @@ class RocksEngine:
             self._owner = -1
 
     def _close_database(self) -> Exception | None:
-        """Returns the first error. After a write that did not fit, each part has one, and is closed nevertheless."""
+        """Close all handles and return the first error. After a disk-full error, each handle reports one but still closes."""
         first: Exception | None = None
         if not self._families:
-            return None  # a recovery failed
+            return None  # a failed recovery left it closed
         interrupted = self._reclaiming.locked()
         if interrupted:
             self._database.cancel_all_background(False)
@@ -567,7 +582,7 @@ class RocksEngine:
 
 
 def _pairs(cursor: RdictIter, start: bytes, end: bytes, limit: int | None, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-    # A cursor also ends at a corrupt block. Only its status shows the difference.
+    # An iterator also stops at a corrupt block, and only its status distinguishes that from the end.
     if reverse:
         cursor.seek_to_last()
         step = cursor.prev
@@ -591,17 +606,17 @@ def _pairs(cursor: RdictIter, start: bytes, end: bytes, limit: int | None, rever
 
 
 def _typed(error: Exception, doing: str) -> ClusterError:
-    """The error of `cluster.errors` for a text from RocksDB."""
+    """Convert a RocksDB error to the matching type in `cluster.errors`, based on its message."""
     text = str(error)
     if text.startswith("Result incomplete") or "Write stall" in text:
-        return Overloaded("the storage engine stalls", retry_after_ms=STALL_RETRY_AFTER_MS)
+        return Overloaded("writes to the storage engine are stalled", retry_after_ms=STALL_RETRY_AFTER_MS)
     if any(os.strerror(number) in text for number in FULL):
-        return StorageFull(f"{doing}: {text}")
+        return StorageFull(f"cannot {doing}: {text}")
     if "LOCK: " in text:
-        return DirectoryInUse(f"{doing}: another process uses the directory ({text})")
+        return DirectoryInUse(f"cannot {doing}: another process is using the directory ({text})")
     if "Corruption" in text or "No such file" in text:
-        return StorageDamaged(f"{doing}: {text}", engine="rocksdb")
-    return StorageError(f"{doing}: {text}")
+        return StorageDamaged(f"cannot {doing}: {text}", engine="rocksdb")
+    return StorageError(f"cannot {doing}: {text}")
 
 
 def check_unused(path: Path) -> None:
@@ -616,12 +631,12 @@ def _lock(path: Path) -> int:
         fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         os.close(owner)
-        raise DirectoryInUse(f"another process uses {path}", path=str(path)) from error
+        raise DirectoryInUse(f"another process is using {path}", path=str(path)) from error
     return owner
 
 
 def _check_marker(path: Path) -> bool:
-    """Whether the directory was created completely. Raises FormatTooNew or StorageDamaged before RocksDB sees it."""
+    """Whether the directory was fully initialized. Raises FormatTooNew or StorageDamaged before RocksDB opens it."""
     marker, current = path / FORMAT_FILE, path / "CURRENT"
     if not marker.exists():
         if not current.exists() and any(path.glob("*.sst")):
@@ -629,18 +644,18 @@ def _check_marker(path: Path) -> bool:
         return False
     text = marker.read_text("ascii", errors="replace").strip()
     if not text.isdecimal():
-        raise StorageDamaged(f"{marker} does not hold a format version", path=str(marker))
+        raise StorageDamaged(f"{marker} does not contain a valid format version", path=str(marker))
     check_version(int(text))
     if not current.exists():
-        raise StorageDamaged(f"{path} was in use before, but its database is gone", path=str(path))
+        raise StorageDamaged(f"{path} was initialized before, but its database is missing", path=str(path))
     if not any(path.glob("*.log")):
-        # There is always one. Without it, RocksDB would open and silently lack everything since the last flush.
-        raise StorageDamaged(f"the write-ahead log of {path} is gone", path=str(path))
+        # A log always exists. Without it, RocksDB would open and silently lose all writes since the last flush.
+        raise StorageDamaged(f"the write-ahead log of {path} is missing", path=str(path))
     return True
 
 
 def _noted(path: Path) -> int:
-    """The change in SYNCED, or -1 if a power cut took the file or its content."""
+    """Return the sequence number in SYNCED, or -1 if a power loss destroyed the file or its contents."""
     try:
         return int((path / SYNCED_FILE).read_text("ascii", errors="replace"))
     except (FileNotFoundError, ValueError):
@@ -648,13 +663,13 @@ def _noted(path: Path) -> int:
 
 
 def _check_synced(path: Path, database: Rdict) -> None:
-    """Close the database and raise StorageDamaged when durable changes are missing."""
+    """Close the database and raise StorageDamaged if durable changes are missing."""
     noted = _noted(path)
     last = database.latest_sequence_number()
     if last < noted:
         database.close()
         raise StorageDamaged(
-            f"the newest change in {path} is {last}, but {noted} was durable: the end of the write-ahead log is gone",
+            f"the end of the write-ahead log in {path} is missing: it stops at change {last}, but change {noted} was synced",
             path=str(path),
         )
 
@@ -668,13 +683,13 @@ def _database_options(settings: RocksSettings) -> Options:
     options = Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)
-    # The default (point in time) silently drops everything after a damaged record.
+    # The default mode (point in time) silently drops everything after a corrupt record.
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_max_background_jobs(2)
     options.set_max_open_files(settings.open_files_max)
     options.set_db_write_buffer_size(settings.memtable_bytes)
     options.set_max_total_wal_size(settings.wal_bytes_max)
-    # Table files are written to disk while they grow, so that no large write delays the fdatasync of the log.
+    # Sync table files incrementally, so that one large write does not delay the log's fdatasync.
     options.set_bytes_per_sync(MIB)
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_skip_stats_update_on_db_open(True)
@@ -694,7 +709,7 @@ def _family_options(settings: RocksSettings) -> dict[str, Options]:
 
     none, lz4, zstd = DBCompressionType.none(), DBCompressionType.lz4(), DBCompressionType.zstd()
     history = options(16 * MIB, lz4, zstd, bloom=False)
-    # Without this, the space of deleted history stays taken until as much is written again.
+    # Without this, deleted history would occupy disk space until as much new data is written.
     history.add_compact_on_deletion_collector_factory(1_000, 500, 0.0)
     # Most log entries are deleted before they reach a table file, and few are ever read.
     return {

@@ -1,6 +1,6 @@
-"""Copies everything that is stored of a shard to the keys of another shard id, in the same engine.
+"""Copying of all of a shard's stored data to another shard ID in the same engine.
 
-Invariant: a damaged value stays damaged. Every other value gets the checksum of its new key.
+Invariant: a corrupt value stays corrupt. Every other value gets a new checksum for its new key.
 """
 
 from __future__ import annotations
@@ -17,9 +17,7 @@ SLICE_BYTES = 512 * 1024
 
 
 def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Batch]:
-    """The copy in slices, each read when it is taken. The source must not change meanwhile. Raises StorageDamaged if the
-    engine cannot read it.
-    """
+    """Lazily yield the copy in batches. The source must not change meanwhile. Raises StorageDamaged if it is unreadable."""
     for (family, old), (_, new) in zip(keys.shard_prefixes(source), keys.shard_prefixes(target), strict=True):
         start, end = old, keys.after_prefix(old)
         while pairs := scan_bytes(engine, family, start, end, SLICE_BYTES):
@@ -34,4 +32,4 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
 def _resealed(family: Family, key: bytes, value: bytes, moved: bytes) -> bytes:
     with suppress(StorageDamaged):
         return keys.seal(family, moved, keys.unseal(family, key, value))
-    return b""  # too short for a checksum, under any key
+    return b""  # too short to hold a checksum, so it is invalid under any key

@@ -1,23 +1,25 @@
-"""Finds the end of RocksDB's write-ahead logs before RocksDB opens them: what a crash left unfinished, and what is damage.
+"""Validation of RocksDB's write-ahead logs before they are opened, to distinguish torn writes from corruption.
 
-After a power cut, any part of what was never synced may be on the disk: a later write without an earlier one, on every node at
-once. Such a log ends at the first write that is missing. But a missing write that was synced is damage, and the log must not be
-opened as a shorter one (protocol-aware recovery, FAST'18). RocksDB cannot tell them apart. It either refuses both or drops
-both, and one flipped bit in a header can cost it everything behind, without an error.
+After a power loss, any subset of the unsynced writes may be on disk, including a later write without an earlier one, and on all
+nodes simultaneously. Such a log is truncated at the first missing write. A missing write that was synced, however, is
+corruption, and the log must not be opened as if it were shorter (protocol-aware recovery, FAST'18). RocksDB cannot tell the two
+apart: it either rejects both or drops both, and one flipped bit in a header can silently cost it the rest of the log.
 
-So each batch begins with a mark: the last change that was durable when the batch was written. A missing change is damage if a
-mark, or the file SYNCED, says that it was durable. Behind the last such change there is at most what the last sync covered.
-There, only missing bytes are taken for the end: the file is too short, or a sector has zeros. Other bytes are damage.
+Each batch therefore starts with a durability marker (mark): the last change that was durable when the batch was written. A
+missing change is corruption if a marker or the file SYNCED shows that it was durable. At most one sync's worth of durable data
+can follow the last such change. In that region, only missing bytes (a short file or a zeroed sector) count as the end of the
+log, and altered bytes are corruption.
 
-Format: blocks of 32 KiB with records of crc32c:u32le length:u16le type:u8 payload. A record does not cross a block; the types
-are 1 whole, 2 first part, 3 middle part, 4 last part. Fewer than 7 bytes at the end of a block are padding. A payload is a
-batch: sequence:u64le count:u32le and that many changes. Logs are never recycled here, so there are no other types.
+Format: 32 KiB blocks of records, each crc32c:u32le length:u16le type:u8 payload. A record does not cross a block boundary, and
+the types are 1 full, 2 first, 3 middle and 4 last fragment. Fewer than 7 bytes at the end of a block are padding. A payload is
+a batch: sequence:u64le count:u32le, followed by that many changes. Logs are never recycled here, so no other types occur.
 
-A mark is the deletion of an empty range of keys, which changes nothing in any release:
-type:u8 family:u8 length:u8 "\\0synced\\0" process:8 sequence:u64be. The process is a random number, so that no document can
-imitate a mark. Logs of Moot 0.1.0 have none; there, an intact record behind a break shows damage.
+A marker is the deletion of an empty key range, which is a no-op in every release:
+type:u8 family:u8 length:u8 "\\0synced\\0" process:8 sequence:u64be. The process ID is random, so document data cannot imitate a
+marker. Logs written by Moot 0.1.0 have no markers, and there an intact record after a broken one indicates corruption.
 
-Limit: if the last sync before a power cut was damaged by zeros, and SYNCED is lost too, that looks like an unsynced end.
+Limitation: if the last sync before a power loss was overwritten with zeros and SYNCED is lost too, the corruption looks like an
+unsynced tail.
 """
 
 from __future__ import annotations
@@ -41,14 +43,14 @@ _HEADER = struct.Struct("<IHB")
 _BATCH = struct.Struct("<QI")
 _MARK = b"\0synced\0"
 _MARK_AT = _BATCH.size + 3
-"""Where the key of the first change begins in a payload."""
+"""The offset of the first change's key in a payload."""
 _WHOLE, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
 _MASK_DELTA = 0xA282EAD8
 
 
 @dataclass(slots=True, frozen=True)
 class Cut:
-    """A log that must end earlier, because what comes then was never synced as a whole."""
+    """A pending truncation of a write-ahead log to `size` bytes, because the data after that was never fully synced."""
 
     path: Path
     size: int
@@ -56,10 +58,11 @@ class Cut:
 
 @dataclass(slots=True)
 class Walk:
-    """What the records of one log show.
+    """The result of scanning the records of one write-ahead log.
 
-    broken: the offset of the first record that is not whole; None if all are. end: where the last complete batch ends.
-    next_sequence: the number after its last change; None if there is no complete batch.
+    broken: the offset of the first incomplete or invalid record, or None if there is none.
+    end: the offset at which the last complete batch ends.
+    next_sequence: the sequence number after that batch's last change, or None if there is no complete batch.
     """
 
     broken: int | None = None
@@ -68,20 +71,20 @@ class Walk:
 
 
 def mark(process: bytes, synced: int) -> bytes:
-    """The key that says, at the beginning of a batch, which change was the last durable one."""
+    """Return the key of the marker that starts a batch and records the last durable change."""
     assert len(process) == PROCESS_BYTES
     return _MARK + process + synced.to_bytes(8, "big")
 
 
 def was_synced(missing: int, synced: int) -> bool:
-    """Whether a missing change is damage: it is not behind the last change that is known to have been durable."""
+    """Whether a missing change is known to have been durable, which makes its loss corruption."""
     return missing <= synced
 
 
 def find_cuts(directory: Path, noted: int) -> list[Cut]:
-    """Where the write-ahead logs of a RocksDB directory must be cut, newest first. Nothing is written.
+    """Return the truncations that a RocksDB directory's write-ahead logs need, newest first, without modifying them.
 
-    noted: a change that is known to have been durable, or -1. Raises StorageDamaged with the file and the offset.
+    `noted` is a change that is known to have been durable, or -1. Raises StorageDamaged with the file and the offset.
     """
     cuts: list[Cut] = []
     process, expected = b"", None
@@ -91,13 +94,13 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
         if first is not None:
             sequence, process = first
             if expected is None or (cuts and sequence <= expected):
-                # An earlier process recovered the log before this one, and went on from its end.
+                # An earlier process recovered the previous log and continued from its end.
                 expected, cuts = sequence, []
         synced = max(noted, _last_mark(data, process))
         if cuts:
             assert expected is not None
             if was_synced(expected, synced) if process else first is not None:
-                raise StorageDamaged(f"write-ahead log {cuts[0].path.name} is torn, but {path.name} goes on", file=path.name)
+                raise StorageDamaged(f"write-ahead log {cuts[0].path.name} is torn, but {path.name} follows it", file=path.name)
             cuts.append(Cut(path, 0))
             continue
         walk = walk_log(data, synced if process else None)
@@ -108,7 +111,7 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
         known = was_synced(expected, synced) if process and expected is not None else _goes_on(data, walk.broken)
         if known or not _is_lost(data, walk.broken):
             raise StorageDamaged(
-                f"write-ahead log {path.name} is damaged at byte {walk.broken}, and that is not an unsynced end",
+                f"write-ahead log {path.name} is corrupt at byte {walk.broken}, which is not in an unsynced tail",
                 file=path.name,
                 offset=walk.broken,
             )
@@ -119,12 +122,12 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
 
 
 def by_age(log: Path) -> tuple[int, str]:
-    """Puts newer logs behind older ones. Their names are numbers of six digits, and longer ones after a million files."""
+    """The sort key for logs, oldest first. Their names are six-digit numbers, or longer ones after a million files."""
     return len(log.name), log.name
 
 
 def apply_cuts(cuts: list[Cut]) -> None:
-    """Cut the logs, durably: after another power cut, what was cut off must not come back behind newer writes."""
+    """Truncate the logs durably, so that a second power loss cannot restore the removed data after newer writes."""
     for cut in cuts:
         log = os.open(cut.path, os.O_WRONLY | os.O_CLOEXEC)
         try:
@@ -135,9 +138,10 @@ def apply_cuts(cuts: list[Cut]) -> None:
 
 
 def walk_log(data: bytes, synced: int | None = None) -> Walk:
-    """Follow the records from the beginning.
+    """Scan a log's records from the beginning.
 
-    synced: checksums of later changes are compared too. RocksDB compares them all, but cannot say what is an unsynced end.
+    synced: if set, the checksums of later changes are verified too. RocksDB verifies all checksums, but cannot recognize an
+        unsynced tail.
     """
     walk = Walk()
     position, size, inside, head, checked = 0, len(data), False, b"", False
@@ -159,7 +163,7 @@ def walk_log(data: bytes, synced: int | None = None) -> Walk:
             break
         if not inside:
             head = b""
-        if len(head) < _BATCH.size:  # a block may end within it
+        if len(head) < _BATCH.size:  # the batch header may span two blocks
             head += data[payload : min(end, payload + _BATCH.size - len(head))]
             checked = synced is not None and (len(head) < _BATCH.size or _BATCH.unpack(head)[0] > synced)
         if checked and not _sums_up(data, position, end):
@@ -178,7 +182,7 @@ def walk_log(data: bytes, synced: int | None = None) -> Walk:
 
 
 def encode_batch(position: int, sequence: int, count: int, changes: bytes) -> bytes:
-    """The bytes of a batch in a log, from `position` on. sequence: the number of its first change."""
+    """Encode a batch as log records that start at offset `position`. `sequence` is the number of its first change."""
     payload = _BATCH.pack(sequence, count) + changes
     records, at, began = bytearray(), 0, False
     while at < len(payload):
@@ -196,7 +200,7 @@ def encode_batch(position: int, sequence: int, count: int, changes: bytes) -> by
 
 
 def payloads(data: bytes) -> Iterator[bytes]:
-    """The payloads of all records of an intact file, without the headers between them."""
+    """Yield the payload of each record in an intact file."""
     position = 0
     while position + _HEADER.size <= len(data):
         left = BLOCK_BYTES - position % BLOCK_BYTES
@@ -207,7 +211,7 @@ def payloads(data: bytes) -> Iterator[bytes]:
 
 
 def _first_batch(data: bytes) -> tuple[int, bytes] | None:
-    """The number of a log's first change, and the process that wrote it (empty if it left no marks). None if that is lost."""
+    """Return a log's first sequence number and its writer's process ID (empty without markers), or None if they are lost."""
     if len(data) < _HEADER.size + _BATCH.size or data[6] not in (_WHOLE, _FIRST):
         return None
     key = _HEADER.size + _MARK_AT
@@ -216,7 +220,7 @@ def _first_batch(data: bytes) -> tuple[int, bytes] | None:
 
 
 def _last_mark(data: bytes, process: bytes) -> int:
-    """The highest number in the marks of a process, also behind a break; -1 if there are none."""
+    """Return the highest sequence number in a process's markers, even after a broken record, or -1 if there are none."""
     if not process:
         return -1
     marks = re.finditer(re.escape(_MARK + process) + b"(.{8})", data, re.DOTALL)
@@ -224,8 +228,10 @@ def _last_mark(data: bytes, process: bytes) -> int:
 
 
 def _is_lost(data: bytes, broken: int) -> bool:
-    """Whether bytes of the broken record never reached the disk: the file ends within it, or a sector has only zeros from the
-    record's beginning or its own."""
+    """Whether part of the broken record never reached the disk.
+
+    That is the case if the file ends inside the record, or if a sector is all zeros from its own start or the record's.
+    """
     size, payload = len(data), broken + _HEADER.size
     if payload > size:
         return True
@@ -234,14 +240,16 @@ def _is_lost(data: bytes, broken: int) -> bool:
     if end > (broken // BLOCK_BYTES + 1) * BLOCK_BYTES or kind > _LAST:
         end = payload
     elif end > size:
-        return not _sums_up(data, broken, size)  # otherwise it is complete, and its length is wrong
+        return not _sums_up(data, broken, size)  # otherwise the record is complete and its length is corrupt
     first = broken - broken % SECTOR_BYTES
     return any(not any(data[max(broken, sector) : sector + SECTOR_BYTES]) for sector in range(first, end, SECTOR_BYTES))
 
 
 def _goes_on(data: bytes, broken: int) -> bool:
-    """Whether an intact record follows. In the broken block every offset is tried, because the record boundaries are lost.
-    Later blocks begin with a header."""
+    """Whether an intact record follows the broken one.
+
+    Record boundaries are lost in the broken block, so every offset in it is tried. Later blocks start with a header.
+    """
     size = len(data)
     block_end = min(size, (broken // BLOCK_BYTES + 1) * BLOCK_BYTES)
     later = itertools.chain(range(broken + 1, block_end), range(block_end, size, BLOCK_BYTES))
@@ -258,12 +266,12 @@ def _intact(data: bytes, position: int) -> bool:
 
 
 def _sums_up(data: bytes, position: int, end: int) -> bool:
-    """Whether the checksum of the record at `position` is right, if its payload ends at `end`."""
+    """Whether the record at `position` has a valid checksum, assuming that its payload ends at `end`."""
     stored: int = _HEADER.unpack_from(data, position)[0]
     return stored == _checksum(data[position + 6 : end])
 
 
 def _checksum(content: bytes) -> int:
-    """The checksum of a record, which includes its type."""
+    """Return the checksum of a record's type and payload."""
     crc: int = google_crc32c.value(content)
     return (((crc >> 15) | (crc << 17)) + _MASK_DELTA) & 0xFFFFFFFF

@@ -158,5 +158,5 @@ def test_keys_of_wide_epochs_sort_after_the_others_which_keep_their_bytes(docume
 
 @pytest.mark.parametrize("epoch", ["ffffffff", "ffffffff0000000000000001", "ffffffff0020000000000000"])
 def test_a_name_with_an_epoch_in_the_wrong_form_is_refused(epoch: str) -> None:
-    with pytest.raises(InvalidName, match="impossible epoch"):
+    with pytest.raises(InvalidName, match="invalid epoch"):
         keys.check_history_name(b"s\0k\0" + bytes.fromhex(epoch) + bytes(8))

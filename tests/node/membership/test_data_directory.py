@@ -184,5 +184,5 @@ def test_a_log_that_ends_cleanly_below_what_was_durable_is_damage(tmp_path: Path
         short = Path(shutil.copytree(copy, tmp_path / f"short-{cut}"))
         log = max(short.glob("*.log"))
         log.write_bytes(log.read_bytes()[:cut])
-        with pytest.raises(StorageDamaged, match="was durable"):
+        with pytest.raises(StorageDamaged, match="was synced"):
             RocksEngine.open(short, SETTINGS)
