@@ -1,11 +1,11 @@
-"""Decides which shard owns a document and says which nodes hold a shard.
+"""The shard map and the node registry: which shard owns a document, and which nodes host each shard.
 
-The system document holds the map and the registry of nodes. Every other copy is a cache, and a typed refusal corrects it when
-it is out of date.
+The system document holds the authoritative copy of both. Every other copy is a cache, which a typed error corrects when it is
+stale.
 
-    hashing      the key hash of a document: its place in the 32-bit hash space
-    map          the shard map: one interval of key hashes for each shard, and the nodes of its replicas
-    split        splitting a shard: where, the plan, and the map afterwards
-    nodes        the registry of nodes, and the settings of placement
-    recoveries   the record of shards that an operator recovered without a quorum
+    hashing      the key hash, which places a document in the 32-bit hash space
+    map          the shard map: each shard's hash range and the nodes of its replicas
+    split        shard splits: choosing the split point, planning the split and updating the map
+    nodes        the node registry and the placement settings
+    recoveries   the audit log of recoveries from quorum loss
 """

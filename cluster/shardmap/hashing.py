@@ -1,4 +1,4 @@
-"""The key hash of a document, which decides its shard. The function is part of the disk and wire formats: it never changes."""
+"""The key hash that assigns a document to a shard. It is part of the disk and wire formats, so it must never change."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hashlib import blake2b
 HASH_SPACE = 1 << 32
 
 Interval = tuple[int, int]
-"""(start, end): the key hashes start <= hash < end."""
+"""A half-open range (start, end) of key hashes."""
 EVERYTHING: Interval = (0, HASH_SPACE)
 
 
@@ -20,7 +20,7 @@ def key_hash(space: str, key: str) -> int:
 
 
 def covers_all(intervals: Iterable[Interval]) -> bool:
-    """Whether every hash is in one of these intervals. They may overlap."""
+    """Whether these intervals, which may overlap, cover the whole hash space."""
     reached = 0
     for start, end in sorted(intervals):
         if start > reached:

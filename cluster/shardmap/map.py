@@ -1,9 +1,9 @@
-"""The shard map: which interval of key hashes each shard owns, and on which nodes its replicas are.
+"""The shard map: the range of key hashes that each shard owns, and the nodes that host its replicas.
 
-The system shard owns no interval. It holds the documents of the reserved space `system`. A map with a higher version replaces
+The system shard owns no range, and holds the documents of the reserved space `system`. A map with a higher version supersedes
 one with a lower version.
 
-Invariant: the intervals of the other shards are sorted, do not overlap, and cover [0, 2**32) completely.
+Invariant: the ranges of the other shards are sorted, disjoint, and together cover [0, 2**32).
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ SYSTEM_SPACE = "system"
 SYSTEM_KEY = "cluster"
 BOOTSTRAP_NODES_MAX = 7
 PLACES_SHARED_MAX = 1024
-"""How many different sets of placements are kept for sharing. Thousands of shards have few different ones."""
+"""The size of the cache that interns replica placements. Thousands of shards have only a few distinct ones."""
 
 
 class Placement(Struct, frozen=True, array_like=True, gc=False):
-    """One replica of a shard and the node that holds it."""
+    """The assignment of one replica of a shard to a node."""
 
     replica: ReplicaId
     node: NodeId
@@ -36,16 +36,17 @@ class Placement(Struct, frozen=True, array_like=True, gc=False):
 
 @lru_cache(maxsize=PLACES_SHARED_MAX)
 def _shared(replicas: tuple[Placement, ...]) -> tuple[Placement, ...]:
-    """The same object for equal placements, to save memory."""
+    """Intern a tuple of placements to save memory."""
     return replicas
 
 
 class Shard(Struct, frozen=True, array_like=True):
-    """One shard.
+    """One shard's entry in the shard map.
 
-    start, end: its interval of key hashes, without `end`; both 0 for the system shard. epoch: rises with every change of it.
-    replicas: its voters and their nodes, sorted by replica. configured: the entry of the shard's own log that made these its
-        voters; 0 for the first ones.
+    start, end: its half-open range of key hashes. Both are 0 for the system shard.
+    epoch: increases with every change to this entry.
+    replicas: its voters and their nodes, sorted by replica.
+    configured: the index in the shard's own log at which these became its voters, or 0 for the initial voters.
     """
 
     shard: ShardId
@@ -59,12 +60,12 @@ class Shard(Struct, frozen=True, array_like=True):
         msgspec.structs.force_setattr(self, "replicas", _shared(self.replicas))
 
     def replica_on(self, node: NodeId) -> ReplicaId | None:
-        """This shard's replica on `node`, if it has one."""
+        """Return the ID of this shard's replica on `node`, if there is one."""
         return next((place.replica for place in self.replicas if place.node == node), None)
 
 
 class Split(Struct, frozen=True, array_like=True):
-    """A shard gives the hashes from `at` on to a new shard, `child`, and keeps the lower ones."""
+    """A shard split, in which `shard` keeps the hashes below `at` and a new shard, `child`, takes the rest."""
 
     shard: ShardId
     at: int
@@ -72,10 +73,10 @@ class Split(Struct, frozen=True, array_like=True):
 
 
 class MapState(Struct, frozen=True, array_like=True):
-    """The map as it is stored and sent.
+    """The shard map in the form in which it is stored and sent.
 
-    next_replica: above every replica id that the map has ever named. Ids are unique within a shard only.
-    splits: planned splits that the shards have not reported as done, at most one for each shard.
+    next_replica: greater than every replica ID that the map has ever listed. IDs are unique only within a shard.
+    splits: the planned splits that have not been reported as complete, at most one per shard.
     """
 
     version: int
@@ -86,7 +87,7 @@ class MapState(Struct, frozen=True, array_like=True):
 
 @dataclass(slots=True)
 class ShardMap:
-    """A validated map with its lookup index. It is never changed: a change makes a new one."""
+    """An immutable, validated shard map with an index for routing lookups."""
 
     state: MapState
     _starts: list[int] = field(init=False)
@@ -113,30 +114,30 @@ class ShardMap:
         return self.state.shards
 
     def shard(self, shard: ShardId) -> Shard:
-        """The shard with this id. Raises KeyError when the map does not have it."""
+        """Return the shard with this ID. Raises KeyError if it is not in the map."""
         return self._by_id[shard]
 
     def get(self, shard: ShardId) -> Shard | None:
         return self._by_id.get(shard)
 
     def other_than(self, before: ShardMap | None) -> list[Shard]:
-        """The shards that are other objects than in an earlier map. A change keeps the objects of all others."""
+        """Return the shards that changed since an earlier map. Compares by identity, since updates reuse unchanged entries."""
         known = before._by_id if before is not None else {}
         return [shard for shard in self.state.shards if known.get(shard.shard) is not shard]
 
     def planned_split(self, shard: ShardId) -> Split | None:
-        """How a shard is to be split; None if no split is planned."""
+        """Return the planned split of a shard, if any."""
         return next((split for split in self.state.splits if split.shard == shard), None)
 
     def shard_of(self, space: str, key: str) -> ShardId:
-        """The shard that owns a document."""
+        """Return the shard that owns a document."""
         if space == SYSTEM_SPACE:
             return SYSTEM_SHARD
-        position = bisect_right(self._starts, key_hash(space, key))  # the system shard, which has no interval, is at 0
+        position = bisect_right(self._starts, key_hash(space, key))  # index 0 is the system shard, which has no range
         return self.state.shards[position].shard
 
     def starting_in(self, start: int, end: int) -> tuple[Shard, ...]:
-        """The shards whose intervals start in start <= hash < end."""
+        """Return the shards whose ranges start within [start, end)."""
         first = 1 + bisect_left(self._starts, start)  # the system shard is at 0
         return self.state.shards[first : 1 + bisect_left(self._starts, end)]
 
@@ -145,13 +146,14 @@ class ShardMap:
 
     @classmethod
     def decode(cls, data: bytes) -> ShardMap:
-        """Read an encoded map. Damage raises msgspec.ValidationError or AssertionError: callers check a checksum first."""
+        """Decode a map. Corrupt data raises msgspec.ValidationError or AssertionError, so callers verify a checksum first."""
         return cls(msgspec.msgpack.decode(data, type=MapState))
 
 
 def with_replicas(state: MapState, shard: ShardId, configured: LogIndex, replicas: tuple[Placement, ...]) -> MapState:
-    """The map after entry `configured` of a shard's log made `replicas` its voters. The map is unchanged if it shows that entry
-    or a later one. Raises KeyError for an unknown shard.
+    """Return the map after entry `configured` of a shard's log made `replicas` its voters.
+
+    The map is unchanged if it already reflects that entry or a later one. Raises KeyError for an unknown shard.
     """
     place = next((place for place, known in enumerate(state.shards) if known.shard == shard), None)
     if place is None:
@@ -166,9 +168,9 @@ def with_replicas(state: MapState, shard: ShardId, configured: LogIndex, replica
 
 
 def bootstrap(nodes: list[NodeId], shard_count: int, replication_factor: int) -> ShardMap:
-    """The first map of a cluster: equal intervals, replicas assigned round-robin, the system shard on every node.
+    """Return a cluster's initial map: equal ranges, replicas assigned round-robin, and the system shard on every node.
 
-    Every node computes the same map from the same list, so a new cluster needs no agreement. Raises ConfigurationInvalid.
+    Every node computes the same map from the same list, so a new cluster needs no coordination. Raises ConfigurationInvalid.
     """
     if not 1 <= len(nodes) <= BOOTSTRAP_NODES_MAX or len(set(nodes)) != len(nodes):
         raise ConfigurationInvalid(f"a cluster starts with 1 to {BOOTSTRAP_NODES_MAX} different nodes, not {nodes}")

@@ -1,12 +1,12 @@
-"""The registry of nodes: which nodes belong to the cluster, how each is reached, and whether it may get replicas.
+"""The node registry: the members of the cluster, their addresses, and whether they may receive replicas.
 
-Gossip has opinions about which nodes are alive. The registry decides which nodes are members. It is part of the system
-document, so every change is a command in the log of shard 0. Every node follows it: it connects to these nodes only, and
-accepts messages from these only.
+Gossip only estimates which nodes are alive, while the registry is authoritative for membership. It is part of the system
+document, so every change is a command in the log of shard 0. A node connects to and accepts messages from registered nodes
+only.
 
-Invariant: a removed node stays in the registry for ever, as REMOVED. Neither its name nor the identity of its data directory is
-accepted again, because an id that comes back could be counted twice in a quorum (nats-server#6403). A name always belongs to
-one data directory: a node with a wiped disk is a new node and needs a new name.
+Invariant: a removed node stays in the registry permanently, as REMOVED. Neither its name nor the ID of its data directory is
+accepted again, because a reused ID could be counted twice in a quorum (nats-server#6403). A name always belongs to one data
+directory, so a node with a wiped disk is a new node and needs a new name.
 """
 
 from __future__ import annotations
@@ -21,28 +21,29 @@ from cluster.errors import IdentityFenced, InvalidRequest, NodeRemoved, UnderMai
 from cluster.ids import NodeId, ShardId
 
 NODES_MAX = 1_024
-"""Limit of the registry, removed nodes included."""
+"""The maximum size of the registry, including removed nodes."""
 DIRECTORY_BYTES = 16
-"""Length of the identity of a data directory."""
+"""The length of a data directory's ID."""
 
 
 class Standing(enum.IntEnum):
-    """What operators want of a node."""
+    """A node's membership state, as set by operators."""
 
     ACTIVE = 1
     DRAINING = 2
-    """Its leaderships move to other nodes. It keeps its replicas and gets no new ones."""
+    """The node transfers its leaderships to other nodes. It keeps its replicas, but receives no new ones."""
     DECOMMISSIONING = 3
-    """Its replicas move to other nodes too."""
+    """The node moves both its leaderships and its replicas to other nodes."""
     REMOVED = 4
-    """It is gone for ever."""
+    """The node has been permanently removed."""
 
 
 class RegisteredNode(Struct, frozen=True, array_like=True):
-    """One node.
+    """One node's entry in the node registry.
 
-    directory: the identity of its data directory; empty for a node of the first map that has not registered yet.
-    since_ms: when its standing last changed, Unix milliseconds.
+    standing: its membership state.
+    directory: the ID of its data directory, or empty for a node in the initial map that has not registered yet.
+    since_ms: when its membership state last changed, in Unix milliseconds.
     """
 
     node: NodeId
@@ -58,27 +59,28 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
 
     @property
     def belongs(self) -> bool:
-        """Whether it is a member of the cluster."""
+        """Whether the node is still a member of the cluster."""
         return self.standing is not Standing.REMOVED
 
     @property
     def gateway_address(self) -> str:
-        """The address for clients, unless the node announces another one: see `ClusterMetadata.client_address`."""
+        """The address for clients, unless the node advertises a different one (see `ClusterMetadata.client_address`)."""
         return address_text(self.host, self.client_port)
 
     @property
     def place(self) -> tuple[str, int, int, int, str, str]:
-        """Its addresses and its labels."""
+        """The node's addresses and labels."""
         return self.host, self.peer_port, self.gossip_port, self.client_port, self.host_label, self.zone
 
 
 class PlacementSettings(Struct, frozen=True, array_like=True):
-    """What operators have set for the placement of replicas.
+    """The operator's settings for replica placement.
 
-    frozen: the controller moves no replica and no leadership. frozen_shards: it moves none of these shards.
-    replication_factor: how many voters each shard should have.
-    maintenance: the one node under maintenance, empty for none. Until `maintenance_until_ms` (Unix milliseconds) its replicas
-        are not rebuilt elsewhere.
+    frozen: whether the placement controller must not move any replica or leadership.
+    frozen_shards: the shards that it must not move.
+    replication_factor: the target number of voters per shard.
+    maintenance: the one node under maintenance, or empty. Its replicas are not rebuilt elsewhere until `maintenance_until_ms`
+        (Unix milliseconds).
     """
 
     frozen: bool = False
@@ -88,11 +90,11 @@ class PlacementSettings(Struct, frozen=True, array_like=True):
     maintenance_until_ms: int = 0
 
     def maintained(self, wall_ms: int) -> NodeId | None:
-        """The node under maintenance at this time, Unix milliseconds."""
+        """Return the node that is under maintenance at `wall_ms` (Unix milliseconds), if any."""
         return NodeId(self.maintenance) if self.maintenance and wall_ms < self.maintenance_until_ms else None
 
     def check_maintenance(self, node: str, wall_ms: int) -> None:
-        """Raise UnderMaintenance while another node is under maintenance: two nodes down could cost a shard its quorum."""
+        """Raise UnderMaintenance if another node is under maintenance, because two nodes down could break a shard's quorum."""
         other = self.maintained(wall_ms)
         if other not in (None, node):
             raise UnderMaintenance(
@@ -101,16 +103,16 @@ class PlacementSettings(Struct, frozen=True, array_like=True):
 
 
 Nodes = tuple[RegisteredNode, ...]
-"""Sorted by name."""
+"""The node registry, sorted by name."""
 
 
 def find(nodes: Nodes, node: str) -> RegisteredNode | None:
-    """The node with this name, or None. Removed nodes are found too."""
+    """Return the node with this name, even a removed one, or None."""
     return next((each for each in nodes if each.node == node), None)
 
 
 def get(nodes: Nodes, node: str) -> RegisteredNode:
-    """The node with this name. Raises UnknownNode."""
+    """Return the node with this name. Raises UnknownNode."""
     found = find(nodes, node)
     if found is None:
         names = ", ".join(each.node for each in nodes if each.belongs) or "none"
@@ -119,15 +121,15 @@ def get(nodes: Nodes, node: str) -> RegisteredNode:
 
 
 def not_to_lead(nodes: Nodes, maintained: NodeId | None) -> frozenset[NodeId]:
-    """The nodes that get no leadership. maintained: the one under maintenance."""
+    """Return the nodes that must not receive leaderships. `maintained` is the node under maintenance."""
     return frozenset(each.node for each in nodes if each.standing is not Standing.ACTIVE or each.node == maintained)
 
 
 def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
-    """The registry after a node registered: it is new, or has new addresses. Unchanged when nothing is different.
+    """Return the registry after a node has joined or reported its addresses. It is unchanged if nothing differs.
 
-    Raises NodeRemoved when its name or its directory was removed, IdentityFenced when the name belongs to another directory or
-    the directory to another name, InvalidRequest when there are too many nodes.
+    Raises NodeRemoved if the name or directory was removed, IdentityFenced if the name belongs to another directory or the
+    directory to another name, and InvalidRequest if there are too many nodes.
     """
     assert len(newcomer.directory) == DIRECTORY_BYTES, "a node that registers has a data directory"
     before = find(nodes, newcomer.node)
@@ -163,9 +165,10 @@ def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
 
 
 def with_standing(nodes: Nodes, node: str, standing: Standing, now_ms: int) -> Nodes:
-    """The registry after a node got this standing; unchanged when it has it. The caller checks first what is left on the node.
+    """Return the registry with a node's membership state set to `standing`, or unchanged if it already is.
 
-    Raises UnknownNode, NodeRemoved, or InvalidRequest for the removal of a node that is not decommissioning.
+    The caller must first check what remains on the node. Raises UnknownNode, NodeRemoved, or InvalidRequest for the removal of
+    a node that is not decommissioning.
     """
     before = get(nodes, node)
     if before.standing is standing:
@@ -178,7 +181,7 @@ def with_standing(nodes: Nodes, node: str, standing: Standing, now_ms: int) -> N
 
 
 def without(nodes: Nodes, lost: tuple[NodeId, ...], now_ms: int) -> Nodes:
-    """The registry after nodes were lost for ever. Raises UnknownNode, or InvalidRequest when no node would be left."""
+    """Return the registry with permanently lost nodes removed. Raises UnknownNode, or InvalidRequest if none would remain."""
     for name in lost if nodes else ():
         before = get(nodes, name)
         if before.belongs:

@@ -1,6 +1,6 @@
-"""The record of quorum recoveries: shards that an operator let go on without a majority.
+"""The audit log of quorum recoveries, in which an operator forced shards to continue without a majority.
 
-It is kept in the system document, so that it can be found out later what may be missing, and why.
+It is kept in the system document, so that operators can later determine which data may be missing, and why.
 """
 
 from __future__ import annotations
@@ -10,15 +10,16 @@ from msgspec import Struct
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 
 RECOVERIES_KEPT_MAX = 100
-"""Beyond this the oldest are dropped."""
+"""The maximum number of recoveries kept. The oldest are dropped first."""
 
 
 class RecoveredShard(Struct, frozen=True, array_like=True, gc=False):
-    """One recovered shard.
+    """The record of how one shard was recovered from quorum loss.
 
-    source: the node whose replica the shard went on from. replica: the id of that replica since then.
-    last_index: where its log ended; later entries of the shard are lost. commit_index: up to where the replica knew its log to
-        be committed.
+    source: the node from whose replica the shard continued.
+    replica: the new ID of that replica.
+    last_index: the end of its log. Any later entries of the shard are lost.
+    commit_index: the index up to which the replica knew its log to be committed.
     """
 
     shard: ShardId
@@ -29,9 +30,11 @@ class RecoveredShard(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Recovery(Struct, frozen=True, array_like=True):
-    """One decision of an operator.
+    """The record of one quorum recovery that an operator requested.
 
-    at_ms: Unix milliseconds. lost: the nodes that were given up. dead: shards of which no replica was left.
+    at_ms: the time in Unix milliseconds.
+    lost: the nodes that were declared permanently lost.
+    dead: the shards with no surviving replica.
     """
 
     at_ms: int

@@ -1,11 +1,11 @@
-"""Splitting a shard in two: at which key hash, who plans it, and what the shard map is afterwards.
+"""Shard splits: choosing the split point, planning the split, and updating the shard map.
 
-The system shard plans a split and gives the new shard its id. The shard carries the split out with one entry of its own log,
-and that entry is the truth about it. The map follows when the shard's leader reports the split. A router that hears of a split
-earlier computes the same map from the one that it has.
+The system shard plans a split and assigns the new shard's ID. The shard executes the split with one entry in its own log, which
+is authoritative. The map is updated when the shard's leader reports the split. A router that learns of the split earlier
+derives the same map from its own copy.
 
-Invariant: ids of shards are never reused, and a shard has at most one planned split. So the splits of one shard reach the map
-in the order in which they happened.
+Invariant: shard IDs are never reused, and a shard has at most one planned split, so one shard's splits reach the map in the
+order in which they happened.
 """
 
 from __future__ import annotations
@@ -23,21 +23,25 @@ from cluster.shardmap.map import MapState, Placement, Shard, ShardMap, Split
 
 @dataclass(frozen=True, slots=True)
 class SplitPoint:
-    """at: the first hash of the upper half. below: the share of the weight in the lower half, 0 to 1."""
+    """A candidate key hash at which to split a shard, and how evenly it divides the weight.
+
+    at: the first hash of the upper half.
+    below: the fraction of the weight in the lower half, from 0 to 1.
+    """
 
     at: int
     below: float
 
     @property
     def smaller(self) -> float:
-        """The smaller half's share of the weight; 0 when a split here separates nothing."""
+        """The smaller half's fraction of the weight, which is 0 if the split separates nothing."""
         return min(self.below, 1.0 - self.below)
 
 
 def find_split_point(weights: Iterable[tuple[int, int]], start: int, end: int) -> SplitPoint:
-    """The hash in start < at < end that divides the weight most evenly. weights: (hash, weight) in any order.
+    """Find the hash with start < at < end that divides the weight most evenly. `weights` are (hash, weight) in any order.
 
-    It is the middle of the interval when there is no weight, and when no hash separates any: then `smaller` is 0.
+    Returns the midpoint if there is no weight, or if no hash divides it. In the latter case, `smaller` is 0.
     """
     assert end - start >= 2, "an interval of one hash has no middle"
     by_hash: dict[int, int] = {}
@@ -61,10 +65,10 @@ def find_split_point(weights: Iterable[tuple[int, int]], start: int, end: int) -
 
 
 def plan_split(state: MapState, shard: ShardId, at: int, next_shard: int = 0) -> tuple[MapState, Split]:
-    """The map with a plan to split a shard at a key hash, and the plan. The map is unchanged if it has that very plan.
-    next_shard: the lowest id that the new shard may get.
+    """Plan to split a shard at a key hash, and return the new map and the plan. An identical plan leaves the map unchanged.
 
-    Raises UnknownShard, or InvalidSplit when the shard cannot be split at `at`, has another plan, or there are too many shards.
+    `next_shard` is the lowest ID that the new shard may get. Raises UnknownShard, or InvalidSplit if the shard cannot be split
+    at `at`, a different split is planned for it, or there are too many shards.
     """
     known = ShardMap(state)
     before = known.get(shard)
@@ -88,9 +92,9 @@ def plan_split(state: MapState, shard: ShardId, at: int, next_shard: int = 0) ->
 
 
 def apply_split(state: MapState, split: Split, configured: LogIndex, replicas: tuple[Placement, ...]) -> MapState:
-    """The map after entry `configured` of a shard's log split it. The map is unchanged if it has the new shard already.
+    """Return the map after entry `configured` of a shard's log split the shard. It is unchanged if it has the new shard.
 
-    replicas: the voters of both shards at that entry. Raises InvalidRequest when the shard cannot have been split so.
+    `replicas` are the voters of both shards at that entry. Raises InvalidRequest if the split is inconsistent with the map.
     """
     known = ShardMap(state)
     if known.get(split.child) is not None:
