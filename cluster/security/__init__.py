@@ -1,20 +1,20 @@
-"""What proves who is who in a secure cluster: secrets, certificates, sealed gossip and tokens.
+"""Authentication and encryption in a secure cluster: secrets, certificates, gossip encryption and tokens.
 
-A cluster is **plain** or **secure**. A secure one has a set of secrets that every node knows (`secrets.py`). With them a node
-signs its own certificates, so nothing expires while machines are off. The registry in the system document knows each node by
-the fingerprint of its key; a stolen certificate authority cannot pose as a registered node.
+A cluster is **plain** or **secure**. All nodes of a secure cluster share a set of secrets (`secrets.py`). Each node uses them
+to sign its own certificates, so nothing expires while machines are off. The registry in the system document identifies each
+node by the fingerprint of its key, so a stolen certificate authority (CA) key is not enough to impersonate a registered node.
 
-| file | what it does |
+| module | purpose |
 |---|---|
-| `secrets.py` | the secrets that all nodes of a cluster share, and the folder in which a node keeps them |
-| `certificates.py` | signs certificates of nodes and gateways, and reads what a certificate proves |
+| `secrets.py` | the secrets that all nodes share, and the directory in which a node stores them |
+| `certificates.py` | issuing node and gateway certificates, and reading the identity in one |
 | `tls.py` | TLS contexts for the peer port and for clients |
-| `invitation.py` | the text that invites a new node |
-| `tokens.py` | signs and checks the tokens of users |
-| `issuers.py` | checks tokens with which people log in elsewhere |
-| `key_sets.py` | reads the keys that issuers of such tokens publish |
-| `sealing.py` | encrypts gossip, and drops what is forged or replayed |
-| `archive_keys.py` | encrypts the objects of an archive; its keys are in a file of their own |
+| `invitation.py` | the join token for a new node |
+| `tokens.py` | signing and verifying user tokens |
+| `issuers.py` | verifying tokens from external identity providers |
+| `key_sets.py` | parsing the keys that those providers publish |
+| `sealing.py` | authenticated encryption and replay protection for gossip |
+| `archive_keys.py` | encryption of archive objects, with keys from a separate file |
 
 This package wraps `cryptography` and `ssl`. A plain cluster does not import it.
 """

@@ -1,12 +1,12 @@
-"""Encrypts the objects of an archive, so that whoever can read the store learns nothing but their names and sizes.
+"""Envelope encryption of archive objects, so that read access to the store reveals only their names and sizes.
 
-Each object has a key of its own, and brings it along, wrapped by a key from a file. An encrypted object has the usual form
-(`cluster.archive.objects`): its header has the id of the key from the file and the wrapped key, and its frames are the
-encrypted pieces of another object. So the first ones can be read without the rest.
+Each object is encrypted with its own data key, which is stored with it, wrapped by a key from the key file. An encrypted object
+has the usual format (`cluster.archive.objects`): its header holds the ID of the wrapping key and the wrapped data key, and its
+frames are the encrypted chunks of the original object. A prefix can therefore be decrypted without the rest.
 
-AES-256-GCM also authenticates the name of the object. None can take the place of another one.
+AES-256-GCM also authenticates the object's name, so one object cannot be substituted for another.
 
-The file has a key on each line, 32 bytes in base64. The first one is for new objects, the others read older ones.
+The key file has one key per line, as 32 bytes in base64. The first encrypts new objects, and the others decrypt older ones.
 """
 
 from __future__ import annotations
@@ -32,22 +32,25 @@ _SETTING: Final = "archive_key_file"
 
 
 class KeysInvalid(ConfigurationInvalid):
-    """A file has no keys, or something that is none."""
+    """The archive key file is unreadable, empty or contains an invalid key."""
 
     reason = ConfigurationInvalid.reason
     next_step = ""
 
 
 class KeyMissing(KeysInvalid):
-    """An object is encrypted with a key that this process does not have."""
+    """An archive object is encrypted with a key that this process does not have."""
 
     reason = ConfigurationInvalid.reason
-    next_step = f"name the file that has this key: --key-file, and on nodes `{_SETTING}`"
+    next_step = f"specify the file that contains this key with --key-file, or with `{_SETTING}` on nodes"
 
 
 class ArchiveKeys:
-    """keys: of 32 bytes each. Without any, nothing is encrypted, and what is encrypted cannot be read. file: where they are
-    from, for errors. entropy: returns that many random bytes.
+    """The key ring that encrypts and decrypts archive objects.
+
+    keys: the 32-byte keys. Without any, new objects are stored unencrypted and encrypted ones cannot be read.
+    file: the path of the key file, for error messages.
+    entropy: returns the requested number of random bytes.
     """
 
     def __init__(self, keys: Sequence[bytes] = (), file: str = "", *, entropy: Callable[[int], bytes] = os.urandom) -> None:
@@ -57,7 +60,7 @@ class ArchiveKeys:
 
     @classmethod
     def load(cls, file: str) -> ArchiveKeys:
-        """Those of a file; none without one. Raises KeysInvalid, which says what is wrong and quotes nothing."""
+        """Load the keys from a file, or none if `file` is empty. Raises KeysInvalid, which never quotes the file's contents."""
         if not file:
             return NO_KEYS
         try:
@@ -65,11 +68,11 @@ class ArchiveKeys:
         except OSError as error:
             raise KeysInvalid(f"cannot read the keys in {file}: {error.strerror}", field=_SETTING) from None
         except UnicodeDecodeError:
-            raise KeysInvalid(f"{file} has no keys: it is no text", field=_SETTING) from None
+            raise KeysInvalid(f"cannot read the keys in {file}: it is not a text file", field=_SETTING) from None
         lines = [(number, line.partition("#")[0]) for number, line in enumerate(text.splitlines(), 1)]
         keys = [_key(line, f"line {number} of {file}") for number, line in lines if line.strip()]
         if not keys:
-            raise KeysInvalid(f"{file} has no key", field=_SETTING)
+            raise KeysInvalid(f"{file} contains no keys", field=_SETTING)
         return cls(keys, file)
 
     def __bool__(self) -> bool:
@@ -77,7 +80,7 @@ class ArchiveKeys:
         return bool(self._ciphers)
 
     def encrypt(self, name: str, body: bytes) -> bytes:
-        """The bytes to store for an object. They are others each time."""
+        """Return the bytes to store for an object. Encryption is randomized, so the result differs with each call."""
         if not self:
             return body
         key_id, wrapping = next(iter(self._ciphers.items()))
@@ -88,9 +91,9 @@ class ArchiveKeys:
         return assemble(Header("", 0, key_id, [len(frame) for frame in frames], wrapped), frames)
 
     def decrypt(self, name: str, stored: bytes, *, whole: bool = True) -> bytes:
-        """The object again; one that is not encrypted stays as it is. Raises ArchiveDamaged and KeyMissing.
+        """Decrypt an object, or return it unchanged if it is not encrypted. Raises ArchiveDamaged or KeyMissing.
 
-        whole: False if these are the first bytes of what was stored. Then it gives some of the first bytes of the object.
+        whole: False if `stored` is only a prefix of the stored object, in which case the result is a prefix too.
         """
         found = encrypted_header(stored)
         if found is None:
@@ -109,15 +112,19 @@ class ArchiveKeys:
                 pieces.append(cipher.decrypt(_nonce(number), stored[at : at + size], None))
                 at += size
         except (InvalidTag, ValueError):
-            raise ArchiveDamaged(f"{name} is damaged, or was stored under another name", object=name) from None
+            raise ArchiveDamaged(f"{name} is corrupt, or was stored under a different name", object=name) from None
         return b"".join(pieces)
 
     def _unwrapped(self, name: str, header: Header) -> AESGCM:
-        """What decrypts the pieces of an object."""
+        """Unwrap an object's data key, and return the cipher for its chunks."""
         wrapping = self._ciphers.get(header.key)
         if wrapping is None:
-            known = f"{self._file or 'the file'} has {', '.join(self._ciphers)}" if self._ciphers else "there is no key here"
-            raise KeyMissing(f"{name} is encrypted with key {header.key}, and {known}", field=_SETTING)
+            known = (
+                f"{self._file or 'the key file'} has only {', '.join(self._ciphers)}"
+                if self._ciphers
+                else "no key is configured"
+            )
+            raise KeyMissing(f"{name} is encrypted with key {header.key}, but {known}", field=_SETTING)
         nonce, wrapped = header.index[:_NONCE_BYTES], header.index[_NONCE_BYTES:]
         return _cipher(wrapping.decrypt(nonce, wrapped, name.encode()))
 
@@ -126,22 +133,24 @@ NO_KEYS: Final = ArchiveKeys()
 
 
 def _cipher(key: bytes) -> AESGCM:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # most nodes encrypt nothing, and do without it
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # lazy: most nodes encrypt nothing
 
     return AESGCM(key)
 
 
 def _nonce(number: int) -> bytes:
-    """That of a piece. Its key encrypts one object only."""
+    """Return the nonce for a chunk. A counter is safe because each data key encrypts only one object."""
     return number.to_bytes(_NONCE_BYTES, "big")
 
 
 def _key(text: str, place: str) -> bytes:
-    """Raises KeysInvalid."""
+    """Parse one key. Raises KeysInvalid."""
     try:
         key = b64decode("".join(text.split()), validate=True)
     except ValueError:
         key = b""
     if len(key) != KEY_BYTES:
-        raise KeysInvalid(f"{place} is no key. This makes one: head -c {KEY_BYTES} /dev/urandom | base64", field=_SETTING)
+        raise KeysInvalid(
+            f"{place} is not a valid key; generate one with: head -c {KEY_BYTES} /dev/urandom | base64", field=_SETTING
+        )
     return key

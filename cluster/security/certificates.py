@@ -1,15 +1,15 @@
-"""Signs the certificates of nodes and gateways, and reads what a certificate proves.
+"""Issuing of node and gateway certificates, and extraction of the identity in a certificate.
 
-Every node has the key of the cluster's certificate authority and signs its own certificates when it starts. They are valid as
-long as the authority itself: what counts is whether the registry knows the node and its key, not a date.
+Every node holds the key of the cluster's certificate authority (CA) and signs its own certificates at startup. They never
+expire: validity depends on whether the registry lists the node and its key, not on a date.
 
-    moot://CLUSTER/node/NAME      the peer port; the name must be the one that the node says it has
-    moot://CLUSTER/gateway/NAME   clients; worth nothing at the peer port
+    moot://CLUSTER/node/NAME      for the peer port; NAME must match the name that the node claims
+    moot://CLUSTER/gateway/NAME   for clients; not accepted on the peer port
 
-An authority that is replaced signs its successor, and that certificate is shown with those of nodes and gateways. So whoever
-knows only the older one can check them too.
+When a CA is replaced, it cross-signs its successor. That certificate is included in node and gateway chains, so a party that
+trusts only the old CA can still verify them.
 
-Invariant: a certificate that this authority signed for a gateway never proves a node.
+Invariant: a gateway certificate never authenticates a node.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 VALID_FROM: Final = datetime(2020, 1, 1, tzinfo=UTC)
 VALID_UNTIL: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""The value that RFC 5280 has for certificates without an end. A machine with a wrong clock can still talk to its peers."""
+"""RFC 5280's value for a certificate without an expiration date. A machine with a wrong clock can still reach its peers."""
 NAME_CHARACTERS_MAX: Final = 64
-"""Limit of a common name."""
+"""The maximum length of an X.509 common name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate with its key, both PEM. Certificates of authorities may follow it."""
+    """A certificate and its private key, both in PEM format. The certificate may be followed by its CA chain."""
 
     certificate: bytes
     key: bytes
@@ -52,10 +52,12 @@ class Certificate:
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """What a certificate of this cluster proves. uri: see above. key: the fingerprint of its key.
+    """The identity that a certificate from this cluster establishes.
 
-    current: whether the authority that the cluster has now signed it. Its predecessors may be known to others, so what they
-    signed counts only with the key of a registered node.
+    uri: `moot://CLUSTER/node/NAME` or `moot://CLUSTER/gateway/NAME`.
+    key: the fingerprint of the certificate's key.
+    current: whether the cluster's current CA signed it. Earlier CAs may be compromised, so their certificates are accepted only
+        with the key of a registered node.
     """
 
     uri: str
@@ -63,19 +65,17 @@ class Proof:
     current: bool = True
 
     def counts(self, registered: bytes) -> bool:
-        """Whether this proves the node that it names. registered: the key by which the cluster knows that node; empty for a
-        new one.
-        """
+        """Whether this authenticates the node that it names. `registered` is that node's key, or empty for a new node."""
         return self.key == registered if registered else self.current
 
     @property
     def is_node(self) -> bool:
-        """Whether it is the certificate of a node, and not of a gateway."""
+        """Whether the certificate belongs to a node rather than a gateway."""
         return self.uri.split("/")[3:4] == ["node"]
 
 
 class CertificateAuthority:
-    """The cluster's own certificate authority."""
+    """The cluster's own certificate authority (CA), which signs node and gateway certificates."""
 
     def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
         self._certificate = certificate
@@ -83,30 +83,30 @@ class CertificateAuthority:
 
     @classmethod
     def create(cls) -> CertificateAuthority:
-        """A new authority. Any number of others may follow it, each signed by the one before."""
+        """Create a self-signed CA. It has no path length limit, because each successor is signed by its predecessor."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Moot cluster")])
         return cls(_authority(name, name, key).sign(key, hashes.SHA256()), key)
 
     @classmethod
     def load(cls, certificate_pem: bytes, key_pem: bytes) -> CertificateAuthority:
-        """Raises ValueError or TypeError."""
+        """Load a CA from its PEM certificate and key. Raises ValueError or TypeError."""
         certificate = x509.load_pem_x509_certificate(certificate_pem)
         key = load_pem_private_key(key_pem, None)
         if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
-            raise ValueError("the key is not that of the certificate")
+            raise ValueError("the key does not match the certificate")
         return cls(certificate, key)
 
     @property
     def certificate_pem(self) -> bytes:
-        """What clients and joining nodes need to check the others."""
+        """The CA certificate, with which clients and joining nodes verify the cluster's certificates."""
         return self._certificate.public_bytes(Encoding.PEM)
 
     def key_pem(self) -> bytes:
         return key_pem(self._key)
 
     def sign_successor(self, successor: CertificateAuthority) -> bytes:
-        """A certificate (PEM) that says of another authority that it takes the place of this one."""
+        """Cross-sign the CA that replaces this one, and return the certificate in PEM format."""
         certificate = (
             _authority(successor._certificate.subject, self._certificate.subject, successor._key)
             .add_extension(self._identifier, critical=False)
@@ -115,11 +115,11 @@ class CertificateAuthority:
         return certificate.public_bytes(Encoding.PEM)
 
     def sign_node(self, cluster_id: str, node: str, key: ec.EllipticCurvePrivateKey) -> Certificate:
-        """The certificate of a node for the peer port."""
+        """Issue a node's certificate for the peer port."""
         return self._sign(node_uri(cluster_id, node), node, key, ())
 
     def sign_gateway(self, cluster_id: str, node: str, hosts: Iterable[str]) -> Certificate:
-        """A certificate for clients, with a key of its own. hosts: the names and IP addresses by which clients reach it."""
+        """Issue a certificate for the client port, with a new key. `hosts` are the names and IP addresses that clients use."""
         names = [_host(each) for each in dict.fromkeys(hosts)]
         key = ec.generate_private_key(ec.SECP256R1())
         return self._sign(f"moot://{cluster_id}/gateway/{node}", node, key, names)
@@ -140,19 +140,19 @@ class CertificateAuthority:
 
     @property
     def _identifier(self) -> x509.AuthorityKeyIdentifier:
-        """Tells authorities apart, because they all have the same name."""
+        """The key identifier, which distinguishes CAs because they all have the same name."""
         return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
 
 
 def node_uri(cluster_id: str, node: str) -> str:
-    """The name that a node's certificate must have at the peer port."""
+    """Return the URI that a node's certificate must contain on the peer port."""
     return f"moot://{cluster_id}/node/{node}"
 
 
 def proof_of(certificate_der: bytes, authority_pem: bytes = b"") -> Proof | None:
-    """What a certificate proves after TLS has checked its signature. None if it is not one of a node or a gateway.
+    """Return the identity in a certificate that TLS has verified, or None if it is not a node or gateway certificate.
 
-    authority_pem: the authority that the cluster has now; without it, what any of them signed is taken for current.
+    authority_pem: the cluster's current CA. Without it, every certificate counts as current.
     """
     try:
         certificate = x509.load_der_x509_certificate(certificate_der)
@@ -167,22 +167,22 @@ def proof_of(certificate_der: bytes, authority_pem: bytes = b"") -> Proof | None
 
 
 def key_fingerprint(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """By which the registry knows a node's key: SHA-256 of the public key."""
+    """Return the fingerprint by which the registry identifies a node's key: the SHA-256 of the public key."""
     return _fingerprint_of(key.public_key())
 
 
 def key_pem(key: ec.EllipticCurvePrivateKey | Ed25519PrivateKey) -> bytes:
-    """A private key as it is stored, without a password."""
+    """Serialize a private key for storage, without a password."""
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def expires_s(certificates_pem: bytes) -> float:
-    """When the first certificate of a chain is no longer valid, Unix seconds."""
+    """Return the earliest expiration time in a certificate chain, in Unix seconds."""
     return min(each.not_valid_after_utc.timestamp() for each in x509.load_pem_x509_certificates(certificates_pem))
 
 
 def certificate_fingerprint(certificate_pem: bytes) -> bytes:
-    """SHA-256 of a certificate. An invitation carries that of the authority. Raises ValueError."""
+    """Return the SHA-256 of a certificate. An invitation contains the CA's. Raises ValueError."""
     return x509.load_pem_x509_certificate(certificate_pem).fingerprint(hashes.SHA256())
 
 

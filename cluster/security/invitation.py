@@ -1,10 +1,10 @@
-"""The text that invites one new node into a secure cluster: `moot node invite` prints it, `moot node start` takes it.
+"""Invitations: single-use join tokens for a secure cluster. `moot node invite` prints one, and `moot node start` uses it.
 
     moot-invitation-BASE64URL(authority, secret)        32 bytes each
 
-The fingerprint of the cluster's certificate authority lets the new node check whom it talks to before it shows the secret. The
-cluster keeps only a digest of both. So an invitation ends when the cluster gets new secrets: somebody who had stolen the old
-ones may have invited himself.
+The fingerprint of the cluster's certificate authority lets the new node authenticate the cluster before it reveals the secret.
+The cluster stores only a digest of both parts, so rotating the cluster secrets invalidates all invitations. That is necessary
+because an attacker with the old secrets could have created one.
 """
 
 from __future__ import annotations
@@ -21,12 +21,16 @@ from cluster.errors import ConfigurationInvalid
 PART_BYTES: Final = 32
 _TEXT = re.compile(r"moot-invitation-([A-Za-z0-9_-]*)")
 _CHARACTERS: Final = 86
-"""Of 64 bytes in base64url, without padding."""
+"""The length of 64 bytes in base64url, without padding."""
 
 
 @dataclass(frozen=True, slots=True)
 class Invitation:
-    """authority: SHA-256 of the certificate of the cluster's authority. secret: good for one node."""
+    """A single-use join token that admits a new node to a secure cluster.
+
+    authority: the SHA-256 of the cluster's CA certificate.
+    secret: the random value that admits one node.
+    """
 
     authority: bytes
     secret: bytes = field(repr=False)
@@ -37,15 +41,15 @@ class Invitation:
 
     @classmethod
     def parse(cls, text: str) -> Invitation:
-        """Read an invitation, also from a text that has more in it, as the whole command that was printed.
+        """Extract an invitation from text that may contain more, such as the whole printed command.
 
         Raises ConfigurationInvalid.
         """
         found = set(_TEXT.findall(text))
         if len(found) != 1 or len(code := found.pop()) != _CHARACTERS:
-            what = "several invitations" if len(found) > 1 else "no whole invitation"
+            what = "several invitations" if len(found) > 1 else "no complete invitation"
             raise ConfigurationInvalid(
-                f"there is {what} in what was given; `moot node invite` prints one, which begins with moot-invitation-",
+                f"the input contains {what}; `moot node invite` prints one, which begins with moot-invitation-",
                 field="invitation",
             )
         both = base64.urlsafe_b64decode(code + "==")
@@ -53,10 +57,10 @@ class Invitation:
 
     @property
     def text(self) -> str:
-        """What `parse` reads. It has the secret."""
+        """The text form that `parse` reads. It contains the secret."""
         return "moot-invitation-" + base64.urlsafe_b64encode(self.authority + self.secret).decode().rstrip("=")
 
     @property
     def digest(self) -> str:
-        """In hexadecimal digits; by it the cluster knows the invitation."""
+        """The hexadecimal digest by which the cluster identifies the invitation."""
         return sha256(self.authority + self.secret).hexdigest()

@@ -1,13 +1,13 @@
-"""Checks the tokens of OpenID Connect issuers, with which people log in elsewhere: at Firebase, Auth0, Keycloak, Supabase.
+"""Verification of tokens from external OpenID Connect issuers, such as Firebase, Auth0, Keycloak and Supabase.
 
-The decisions about access say which issuers count, for which audience, and with which keys. A token names its key. If the
-cluster does not know that key, a node asks the issuer for its newest ones (`KeySource`), and the caller may come again soon.
+The cluster metadata lists the trusted issuers, with their audiences and keys. If a token names a key that the cluster does not
+know, the node fetches the issuer's latest keys (`KeySource`), and the caller retries shortly.
 
-The agent is `sub`, and never the address for mail: that changes hands.
+The agent is taken from `sub`, never from the email address, which can be reassigned.
 
-Invariants
-- The key decides how a signature is checked, never the token.
-- What was checked is remembered until the token expires or anything about authorities changes.
+Invariants:
+- The key determines the signature algorithm, never the token.
+- A verified token is cached until it expires or any authority changes.
 """
 
 from __future__ import annotations
@@ -27,25 +27,27 @@ from cluster.security.key_sets import SHARED_SECRET
 from cluster.security.tokens import REMEMBERED_MAX, Signatures, Token, check_times, principal_of, refuse
 
 KINDS: Final = ("", "jwt", "at+jwt")
-"""Of tokens that prove who somebody is. Issuers sign others with the same keys, such as `logout+jwt`."""
+"""The accepted `typ` values. Issuers use the same keys for tokens that do not authenticate a user, such as `logout+jwt`."""
 ASKED_AGAIN_S: Final = 60
-"""So often is an issuer asked because of a key that the cluster does not know."""
+"""The minimum interval between key refreshes that an unknown key triggers."""
 CONFIRMED_S: Final = 3_600
-"""So often is it asked in any case, while its tokens are used: it may have withdrawn a key."""
+"""The interval of routine key refreshes while an issuer's tokens are in use, which detect withdrawn keys."""
 RETRY_MS: Final = 500
 VALID_S_MAX: Final = 365 * 86_400
-"""No token counts for longer, whatever it says."""
+"""The maximum lifetime of a token, regardless of its `exp` claim."""
 
 
 class KeySource(Protocol):
-    """Brings the newest keys of issuers into the cluster's decisions."""
+    """A service that fetches a token issuer's latest signing keys and stores them in the cluster metadata."""
 
     def refresh(self, authority: Authority, after_s: float) -> bool:
-        """Ask the issuer, unless that was done in the last `after_s` seconds. Returns whether there may be newer keys soon."""
+        """Fetch the issuer's keys unless that was done within `after_s` seconds. Returns whether new keys may arrive soon."""
         ...
 
 
 class _Claims(msgspec.Struct):
+    """The claims that are read from an external issuer's token."""
+
     sub: str
     exp: float
     iat: float
@@ -53,11 +55,11 @@ class _Claims(msgspec.Struct):
     aud: str | list[str] = ""
     azp: object = ""
     token_use: object = ""
-    """By these two, tokens without an audience show whose they are."""
+    """`azp` and `token_use` identify the provider of a token that has no audience."""
 
 
 class IssuedTokens:
-    """The tokens that count besides those of the cluster."""
+    """A caching verifier for tokens from external OpenID Connect issuers."""
 
     def __init__(self, keys: KeySource) -> None:
         self._keys = keys
@@ -65,12 +67,12 @@ class IssuedTokens:
         self._by_name: dict[str, Authority] = {}
         self._by_issuer: dict[str, list[tuple[Authority, Issuer]]] = {}
         self._known: dict[bytes, Token] = {}
-        """Valid tokens by their SHA-256, the oldest first. They are long, and their users are many."""
+        """Verified tokens, oldest first. They are keyed by SHA-256 to save memory, because they are long and numerous."""
         self._published: set[tuple[str, str]] = set()
-        """The ids of all keys, with their authorities."""
+        """The (authority, key ID) of every published key."""
 
     def know(self, authorities: tuple[Authority, ...]) -> None:
-        """Take over new decisions."""
+        """Update the trusted authorities from the cluster metadata."""
         if authorities == self._authorities:
             return
         self._authorities, self._known, self._by_issuer = authorities, {}, {}
@@ -82,7 +84,7 @@ class IssuedTokens:
                 self._published.update((each.name, key.id) for key in each.issuer.keys)
 
     def __bool__(self) -> bool:
-        """Whether there is any issuer."""
+        """Whether any issuer is configured."""
         return bool(self._by_issuer)
 
     def counts(self, token: Token) -> bool:
@@ -90,7 +92,7 @@ class IssuedTokens:
         return (token.principal.authority, token.key) in self._published
 
     def remembered(self, token: str, now_s: float) -> Token | None:
-        """What a token proves, if it was checked before."""
+        """Return the cached result for a token that was verified before and has not expired."""
         known = self._known.get(_digest(token)) if self._known else None
         if known is None or now_s >= known.expires_s:
             return None
@@ -107,22 +109,26 @@ class IssuedTokens:
         address: str,
         now_s: float,
     ) -> Token:
-        """What a token proves. url: its issuer. header, payload: its other parts, which nobody has checked. address: of the
-        caller.
+        """Verify a token and return its identity.
 
-        Raises Unauthenticated, and Unavailable while the issuer is asked for its newest keys.
+        url: the token's issuer.
+        header, payload: its decoded but unverified parts.
+        address: the caller's address.
+
+        Raises Unauthenticated, or Unavailable while the issuer's latest keys are being fetched.
         """
         candidates = self._by_issuer.get(url)
         if candidates is None:
             refuse(
-                "issuer", f"this cluster takes no tokens of {url!r}: moot authority add NAME --issuer URL --audience AUDIENCE"
+                "issuer",
+                f"issuer {url!r} is not trusted; add it with: moot authority add NAME --issuer URL --audience AUDIENCE",
             )
         if str(header.get("typ") or "").lower().removeprefix("application/") not in KINDS:
-            refuse("malformed", "this is no token for logging in, but one for another purpose")
+            refuse("malformed", "this token's type (typ) is not valid for authentication")
         try:
             claims = msgspec.json.decode(payload, type=_Claims)
         except UNDECODABLE:
-            refuse("malformed", "this token does not say for whom it is (sub) and how long it is valid (exp, iat)")
+            refuse("malformed", "this token must have valid sub, exp and iat claims")
         authority, issuer = _for_audience(candidates, claims)
         from_s, expires_s = max(claims.iat, claims.nbf), min(claims.exp, claims.iat + VALID_S_MAX)
         if str(header.get("alg")).startswith("HS"):
@@ -130,9 +136,9 @@ class IssuedTokens:
         name = header.get("kid")
         key = next((each for each in issuer.keys if each.id == name), None)
         if key is None:
-            check_times(from_s, expires_s, now_s)  # the key of an old token may be gone for good
+            check_times(from_s, expires_s, now_s)  # report expiry first, because an old token's key may have been retired
             if name and self._keys.refresh(authority, ASKED_AGAIN_S):
-                raise Unavailable(f"the newest keys of {authority.name} are being fetched", retry_after_ms=RETRY_MS)
+                raise Unavailable(f"the latest signing keys of {authority.name} are being fetched", retry_after_ms=RETRY_MS)
             refuse("key", f"this token is signed with a key that its issuer does not publish: {url}")
         signatures.check(token, _loaded(key.key), key.algorithm, address, now_s)
         check_times(from_s, expires_s, now_s)
@@ -145,19 +151,19 @@ class IssuedTokens:
 
 
 def _for_audience(candidates: Iterable[tuple[Authority, Issuer]], claims: _Claims) -> tuple[Authority, Issuer]:
-    """The authority whose audience a token names. Raises Unauthenticated."""
+    """Return the authority whose audience the token names. Raises Unauthenticated."""
     named = [claims.aud] if isinstance(claims.aud, str) else claims.aud
     wanted = []
     for authority, issuer in candidates:
         if issuer.audience in named:
             return authority, issuer
         wanted.append(repr(issuer.audience))
-    told = ", ".join(repr(each) for each in named if each) or f"nobody ({_how_to_name_one(claims)})"
-    refuse("audience", f"this token is for {told}, and this cluster takes those for {' or '.join(wanted)}")
+    told = ", ".join(repr(each) for each in named if each) or f"missing ({_how_to_name_one(claims)})"
+    refuse("audience", f"this token's audience is {told}, but this cluster requires {' or '.join(wanted)}")
 
 
 def _how_to_name_one(claims: _Claims) -> str:
-    """What helps at a provider whose tokens have no `aud`."""
+    """Return provider-specific advice for a token without an `aud` claim."""
     if isinstance(claims.azp, str) and "://" in claims.azp:
         return "Clerk: add the claim `aud` to the session token"
     if claims.token_use:

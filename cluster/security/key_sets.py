@@ -1,7 +1,7 @@
-"""Reads the JWK Set (RFC 7517) with which an issuer of tokens publishes its keys.
+"""A parser for the JWK Set (RFC 7517) in which a token issuer publishes its keys.
 
-Invariant: what comes out of it are public keys that can check a signature, each with one algorithm. A secret that signer and
-checker share is never one of them: whoever could check tokens with it could make them too.
+Invariant: the result contains only public keys for signature verification, each with one algorithm. Symmetric keys are never
+accepted, because any party that can verify tokens with one can also forge them.
 """
 
 from __future__ import annotations
@@ -21,30 +21,32 @@ from cluster.errors import InvalidRequest
 KEY_SET_BYTES_MAX: Final = 65_536
 RSA_BITS_MIN: Final = 2_048
 SHARED_SECRET: Final = (
-    "this issuer signs with a secret that it shares (HS256), and whoever can check such tokens can make them: "
-    "let it sign with a key pair. Supabase: Project Settings, JWT Keys, migrate to JWT signing keys and rotate them"
+    "this issuer signs with a shared secret (HS256), which would let any verifier forge tokens; "
+    "configure it to use a key pair. Supabase: Project Settings, JWT Keys, migrate to JWT signing keys and rotate them"
 )
 
 
 class _KeySet(msgspec.Struct):
+    """The JSON structure of a JWK Set."""
+
     keys: list[dict[str, Any]]
 
 
 def read_key_set(data: bytes | str) -> tuple[SigningKey, ...]:
-    """The keys for signatures, by their ids. Keys for other purposes and of unknown kinds are left out.
+    """Return the signature keys, sorted by ID. Keys for other purposes or of unknown types are skipped.
 
-    Raises InvalidRequest if there are none, or if the set has private keys.
+    Raises InvalidRequest if there are none, or if the set contains private keys.
     """
     try:
         given = msgspec.json.decode(data, type=_KeySet).keys
     except UNDECODABLE:
-        raise InvalidRequest('this is no JWK Set: it has the form {"keys": [...]}') from None
+        raise InvalidRequest('invalid JWK Set: expected the form {"keys": [...]}') from None
     if any("d" in each for each in given):
-        raise InvalidRequest("these are private keys, with which anybody can make tokens: give the public ones")
+        raise InvalidRequest("the JWK Set contains private keys, which can sign tokens; provide only the public keys")
     usable = {key.id: key for each in given if (key := _signing_key(each)) is not None}
     if not usable:
         shared = all(each.get("kty") == "oct" for each in given)
-        raise InvalidRequest(SHARED_SECRET if shared else "no key of this JWK Set can check signatures")
+        raise InvalidRequest(SHARED_SECRET if shared else "the JWK Set contains no key that can verify signatures")
     return tuple(usable[name] for name in sorted(usable))
 
 
@@ -55,7 +57,7 @@ def _signing_key(given: dict[str, Any]) -> SigningKey | None:
     try:
         found = PyJWK(given)
     except (PyJWTError, NotImplementedError, TypeError):
-        return None  # of another kind, for example for encryption, or without a usable algorithm
+        return None  # an unsupported type, such as an encryption key, or no usable algorithm
     if isinstance(found.key, RSAPublicKey) and found.key.key_size < RSA_BITS_MIN:
         return None
     return SigningKey(name, found.algorithm_name, found.key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))

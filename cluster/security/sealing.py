@@ -1,17 +1,17 @@
-"""Seals gossip: only nodes of the cluster can read it, write it, or have it heard, and nothing is heard twice.
+"""Authenticated encryption (sealing) for gossip: only cluster nodes can read or create packets, and replays are dropped.
 
     sealed = version (u8)  key id (4 bytes)  nonce  ciphertext  tag (16 bytes)
     nonce  = process (5 random bytes)  time (7 bytes, big-endian, Unix microseconds)
 
-AES-256-GCM also authenticates the version, the key id, the id of the cluster and, in an answer, the nonce of its question. So
-an answer is heard for its own question only.
+AES-256-GCM also authenticates the version, the key ID, the cluster ID and, in a response, the nonce of its request. A response
+is therefore accepted only for its own request.
 
-Replays are told by the time in the nonce. It rises with everything that a process seals, and the last TIMES_KEPT times of each
-process are remembered. A process that is not known yet is heard if its time is close to this node's clock and after this node
-began, so what was recorded before a restart is not heard after it. A process that answers a question is known from then on,
-whatever its clock says.
+Replays are detected by the timestamp in the nonce. It increases with every packet that a process seals, and the receiver
+remembers the last TIMES_KEPT timestamps of each process. A packet from an unknown process is accepted only if its timestamp is
+close to this node's clock and later than this node's start, so traffic recorded before a restart cannot be replayed after it. A
+process that responds to a request becomes known regardless of its clock.
 
-Invariants: no nonce is used twice under one key. `open` never raises, and learns nothing from what is not authentic.
+Invariants: no nonce is used twice with one key. `open` never raises, and unauthenticated data never affects replay state.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 VERSION: Final = 1
 SKEW_US_MAX: Final = 60_000_000
-"""How far the clock of an unknown process may be from this node's, and how long a message of a known one may be on its way."""
+"""The maximum clock skew for an unknown process, and the maximum delay of a packet from a known one."""
 TIMES_KEPT: Final = 256
-"""Messages of one process that may overtake another one. What is later than that is dropped."""
+"""The size of the replay window per process. A packet that more packets than this have overtaken is dropped."""
 SILENT_PROCESSES_MIN: Final = 64
-"""From this many processes on, those that are silent are looked for and forgotten."""
+"""The number of known processes at which inactive ones start to be evicted."""
 
 _PREFIX = struct.Struct("<B4s")
 _PROCESS_BYTES: Final = 5
@@ -43,36 +43,40 @@ _TAG_BYTES: Final = 16
 
 
 class Drop(enum.StrEnum):
-    """Why something was not heard. The value is for people."""
+    """The reason why an encrypted gossip packet was dropped. The values are human-readable."""
 
-    OTHER_KEY = "it is not sealed with this cluster's key: its sender has other secrets, or none"
-    FORMER_KEY = "it is sealed with a key that the cluster has replaced"
-    FORGED = "it was altered, or is not of this cluster"
-    REPLAYED = "it was heard before, or was sent before this node began"
-    WRONG_TIME = "it is old, or the clocks of the two nodes differ by more than a minute: `moot status` says which is wrong"
+    OTHER_KEY = "the packet is not encrypted with this cluster's key: the sender has different secrets, or none"
+    FORMER_KEY = "the packet is encrypted with a key that has been rotated out"
+    FORGED = "the packet was altered or belongs to another cluster"
+    REPLAYED = "the packet is a replay, or was sent before this node started"
+    WRONG_TIME = "the packet is stale, or the clocks differ by over a minute (`moot status` shows which is wrong)"
 
     @property
     def needs_attention(self) -> bool:
-        """Whether an operator should know. What was on its way when a node began looks like a replay, and some nodes get a new
-        key a moment later than others.
+        """Whether to warn the operator.
+
+        Two reasons are routine: packets in flight when a node starts look like replays, and nodes switch to a new key at
+        slightly different times.
         """
         return self not in (Drop.REPLAYED, Drop.FORMER_KEY)
 
 
 class Seal:
-    """What one process seals and opens. key: 32 bytes, shared by all nodes.
+    """One process's cipher for gossip packets, which provides authenticated encryption and replay protection.
 
-    clock_us: Unix microseconds; may jump. entropy: returns that many random bytes.
+    key: the 32-byte key that all nodes share.
+    clock_us: returns the time in Unix microseconds, which may jump.
+    entropy: returns the requested number of random bytes.
     """
 
     overhead: Final = _NONCE.stop + _TAG_BYTES
-    """By how many bytes something grows when it is sealed."""
+    """The number of bytes that sealing adds to a packet."""
 
     def __init__(self, key: bytes, cluster_id: str, *, clock_us: Callable[[], int], entropy: Callable[[int], bytes]) -> None:
         self.dropped: Counter[Drop] = Counter()
         self._cluster_id = cluster_id
         self._former: set[bytes] = set()
-        """How everything begins that was sealed with earlier keys."""
+        """The packet prefixes of earlier keys."""
         self._set_key(key)
         self._clock_us = clock_us
         self._entropy = entropy
@@ -83,7 +87,7 @@ class Seal:
         self._forget_at = SILENT_PROCESSES_MIN
 
     def replace_key(self, key: bytes) -> None:
-        """Use another key from now on. What is sealed with the one before is dropped."""
+        """Switch to a new key. Packets sealed with the previous one are dropped from now on."""
         self._former.add(self._prefix)
         self._set_key(key)
         self._former.discard(self._prefix)
@@ -94,12 +98,12 @@ class Seal:
         self._context = self._prefix + self._cluster_id.encode() + b"\0"
 
     def seal(self, data: bytes, question: bytes = b"") -> bytes:
-        """question: the nonce of what this answers."""
+        """Encrypt a packet. For a response, `question` is the nonce of the request."""
         nonce = self._next_nonce()
         return self._prefix + nonce + self._cipher.encrypt(nonce, data, self._context + question)
 
     def open(self, sealed: bytes, question: bytes = b"") -> bytes | None:
-        """What was sealed; None if it is dropped, which is counted. question: the nonce of what this must answer."""
+        """Decrypt a packet, or count it as dropped and return None. For a response, `question` is the nonce of the request."""
         opened = self._open(sealed, question)
         if isinstance(opened, Drop):
             self.dropped[opened] += 1
@@ -108,7 +112,7 @@ class Seal:
 
     @staticmethod
     def nonce_of(sealed: bytes) -> bytes:
-        """The nonce of something sealed, for its answer."""
+        """Return the nonce of a sealed request, to which its response is bound."""
         return sealed[_NONCE]
 
     def _open(self, sealed: bytes, question: bytes) -> bytes | Drop:
@@ -123,28 +127,28 @@ class Seal:
         heard = self._heard.get(process)
         if heard is None:
             now_us = self._clock_us()
-            self._began_us = min(self._began_us, now_us)  # The clock was ahead when this process began.
+            self._began_us = min(self._began_us, now_us)  # the clock may have been ahead when this process started
             first_us = max(self._began_us, now_us - SKEW_US_MAX)
             if question:
                 first_us = min(first_us, time_us)
             elif abs(time_us - now_us) > SKEW_US_MAX:
                 return Drop.WRONG_TIME
             elif time_us < first_us:
-                return Drop.REPLAYED  # The process stays unknown, so that its next answer makes it known.
+                return Drop.REPLAYED  # leave the process unknown, so that its next response can make it known
             heard = self._heard[process] = _Heard(first_us)
             self._forget_silent()
         return data if heard.take(time_us) else Drop.REPLAYED
 
     def _next_nonce(self) -> bytes:
         now_us = self._clock_us()
-        if now_us < self._sealed_us - SKEW_US_MAX:  # The clock was wrong until now: begin again as a new process.
+        if now_us < self._sealed_us - SKEW_US_MAX:  # the clock jumped back, so continue under a new process ID
             self._process = self._entropy(_PROCESS_BYTES)
             self._sealed_us = 0
         self._sealed_us = max(now_us, self._sealed_us + 1)
         return self._process + self._sealed_us.to_bytes(_TIME_BYTES, "big")
 
     def _forget_silent(self) -> None:
-        """Forget processes whose messages are all too old to be heard again."""
+        """Evict processes whose packets are all too old to be replayed."""
         if len(self._heard) < self._forget_at:
             return
         oldest_us = self._clock_us() - SKEW_US_MAX
@@ -153,7 +157,7 @@ class Seal:
 
 
 class _Heard:
-    """The times of what was heard of one process. first_us: nothing earlier is heard."""
+    """The replay window for gossip from one process. Timestamps before `first_us` are rejected."""
 
     __slots__ = ("_after_us", "_kept", "_order", "latest_us")
 
@@ -164,7 +168,7 @@ class _Heard:
         self._order: list[int] = []
 
     def take(self, time_us: int) -> bool:
-        """Remember a time. Returns False if it was heard, or is too old to know."""
+        """Record a timestamp. Returns False if it was seen before or is older than the window."""
         if time_us <= self._after_us or time_us in self._kept:
             return False
         self._kept.add(time_us)

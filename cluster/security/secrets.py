@@ -1,14 +1,14 @@
-"""The secrets that all nodes of a secure cluster share, and the folder in which a node keeps them.
+"""The secrets that all nodes of a secure cluster share, and the directory in which a node stores them.
 
-The folder is `secrets/` in the data directory (mode 0700):
+The directory is `secrets/` in the data directory (mode 0700):
 
-    cluster.json              what all nodes share; the same text that `moot secrets create` prints
-    next-NUMBER-DIGEST.json   secrets that were made here to replace those, until the cluster has decided which ones do
-    node.pem                  this node's own key, which never leaves the machine
+    cluster.json              the shared secrets, in the format that `moot secrets create` prints
+    next-NUMBER-DIGEST.json   replacement secrets generated on this node, kept until the cluster has chosen its next ones
+    node.pem                  this node's private key, which never leaves the machine
 
-Secrets that replace others know their predecessors: not the keys, but what it takes to recognise who still has them.
+After a rotation, the new secrets keep the public parts of their predecessors, to recognize parties that still use those.
 
-Invariant: these files are durable before the node uses what they contain. Nothing here is ever logged.
+Invariant: these files are durable before the node uses their contents. Secrets are never logged.
 """
 
 from __future__ import annotations
@@ -40,17 +40,21 @@ FOLDER: Final = "secrets"
 SHARED_FILE: Final = "cluster.json"
 NODE_KEY_FILE: Final = "node.pem"
 FORMER_MAX: Final = 32
-"""A node that was away while secrets were replaced more often joins as a new one. TLS shows a certificate for each."""
+"""The number of earlier secrets kept, each of which adds a certificate to the TLS chain. A node that misses more rotations must
+join as a new node.
+"""
 CLIENTS_GO_ON_S: Final = 30 * 86_400
-"""After this time clients need a new file."""
+"""The grace period after a rotation, after which clients need new credentials."""
 
 
 @dataclass(frozen=True, slots=True)
 class Former:
-    """What is left of secrets that were replaced.
+    """The public parts of cluster secrets that have been rotated out.
 
-    authority: its certificate (PEM). successor: the certificate of the next authority, signed by this one. token_key: checks
-    the tokens that were signed then. clients_until_s: until when clients that know only these go on, Unix seconds.
+    authority: the old CA certificate (PEM).
+    successor: the certificate of the next CA, signed by the old one.
+    token_key: the public key that verifies tokens signed with the old secrets.
+    clients_until_s: when clients that have only the old credentials stop being accepted, in Unix seconds.
     """
 
     authority: bytes
@@ -61,10 +65,13 @@ class Former:
 
 @dataclass(frozen=True, slots=True)
 class Secrets:
-    """What makes a node a member of a secure cluster. Whoever has it can act as any user and add nodes.
+    """The secret keys that all nodes of a secure cluster share. Their holder can act as any user and add nodes.
 
-    authority: signs the certificates of nodes and gateways. gossip_key: seals gossip. token_key: signs the tokens of users.
-    number: rises when secrets are replaced. former: the earlier ones, the newest first.
+    authority: the CA that signs node and gateway certificates.
+    gossip_key: the key that encrypts gossip.
+    token_key: the key that signs user tokens.
+    number: increases with each rotation.
+    former: the public parts of earlier secrets, newest first.
     """
 
     authority: CertificateAuthority = field(repr=False)
@@ -75,12 +82,14 @@ class Secrets:
 
     @classmethod
     def create(cls) -> Secrets:
-        """New secrets, for a new cluster."""
+        """Generate the secrets for a new cluster."""
         return cls(CertificateAuthority.create(), os.urandom(GOSSIP_KEY_BYTES), Ed25519PrivateKey.generate())
 
     def successor(self, number: int, now_s: int, *, stolen: bool = False) -> Secrets:
-        """New secrets that replace these. now_s: Unix seconds. stolen: somebody who does not belong knows the old ones, so
-        clients do not go on with them.
+        """Generate the secrets that replace these.
+
+        now_s: the time in Unix seconds.
+        stolen: whether the old secrets are compromised, in which case clients get no grace period.
         """
         new = Secrets.create()
         own = Former(
@@ -95,12 +104,12 @@ class Secrets:
         return replace(new, number=number, former=former)
 
     def sign_node(self, cluster_id: str, node: str, key: ec.EllipticCurvePrivateKey) -> Certificate:
-        """The certificate of a node, for all nodes, also those that have older secrets."""
+        """Issue a node certificate with a chain that nodes with older secrets can verify too."""
         own = self.authority.sign_node(cluster_id, node, key)
         return replace(own, certificate=own.certificate + b"".join(each.successor for each in self.former))
 
     def sign_gateway(self, cluster_id: str, node: str, hosts: Iterable[str], now_s: float) -> Certificate:
-        """A certificate for clients, also those that still go on with older files."""
+        """Issue a gateway certificate with a chain that clients in their grace period can verify too."""
         own, shown = self.authority.sign_gateway(cluster_id, node, hosts), b""
         for each in self.former:
             if each.clients_until_s <= now_s:
@@ -110,15 +119,15 @@ class Secrets:
 
     @property
     def replaced_stolen(self) -> bool:
-        """Whether somebody who does not belong knows earlier ones."""
+        """Whether any earlier secrets were compromised."""
         return any(not each.clients_until_s for each in self.former)
 
     def token_keys(self) -> list[tuple[Ed25519PublicKey, float]]:
-        """Whose tokens are taken, and until when (Unix seconds)."""
+        """Return each key whose tokens are accepted, with the time until which they are (Unix seconds)."""
         return [(self.token_key.public_key(), math.inf), *((each.token_key, each.clients_until_s) for each in self.former)]
 
     def encode(self) -> str:
-        """The text that `decode` reads."""
+        """Serialize the secrets in the format that `decode` reads."""
         values: dict[str, object] = {
             "format": FORMAT,
             "authority_certificate": self.authority.certificate_pem.decode(),
@@ -132,12 +141,12 @@ class Secrets:
 
     @classmethod
     def decode(cls, text: str | bytes, source: str) -> Secrets:
-        """Read secrets. source: named in the error instead of the content. Raises ConfigurationInvalid."""
+        """Parse secrets. Raises ConfigurationInvalid, which names `source` and never quotes the secrets."""
         try:
             values = json.loads(text_of(text) if isinstance(text, bytes) else text.lstrip("\ufeff"))
             if values["format"] != FORMAT:
                 raise ConfigurationInvalid(
-                    f"{source} has secrets of format {values['format']!r}, this release reads {FORMAT}",
+                    f"{source} has secrets of format {values['format']!r}, but this release supports only {FORMAT}",
                     field="secrets_file",
                 )
             gossip_key = base64.b64decode(values["gossip_key"], validate=True)
@@ -148,13 +157,13 @@ class Secrets:
                 raise ValueError
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error, UnsupportedAlgorithm):
             raise ConfigurationInvalid(
-                f"{source} is not what `moot secrets create` prints", field="secrets_file"
+                f"{source} is not a valid secrets file (see `moot secrets create`)", field="secrets_file"
             ) from None  # the cause could quote a secret
         return cls(authority, gossip_key, token_key, number, former)
 
     @property
     def fingerprint(self) -> str:
-        """Tells secrets apart without showing them."""
+        """A hash that identifies these secrets without revealing them."""
         return sha256(self.encode().encode()).hexdigest()[:16]
 
 
@@ -181,28 +190,28 @@ def _next_file(number: int, fingerprint: str) -> str:
 
 
 class SecretsFolder:
-    """The folder `secrets/` of a data directory."""
+    """The `secrets/` directory, in which a node stores the cluster secrets and its own private key."""
 
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / FOLDER
 
     def load(self) -> Secrets | None:
-        """The cluster's secrets; None if the node has none, as in a plain cluster. Raises StorageDamaged."""
+        """Return the cluster secrets, or None if the node has none, as in a plain cluster. Raises StorageDamaged."""
         return self._read(SHARED_FILE)
 
     def store(self, secrets: Secrets) -> None:
-        """Keep the cluster's secrets, durably."""
+        """Store the cluster secrets durably, and delete the candidates that they supersede."""
         self._write(SHARED_FILE, secrets.encode().encode())
         for each in self.path.glob("next-*.json"):
             if int(each.name.split("-")[1]) <= secrets.number:
                 each.unlink(missing_ok=True)
 
     def load_next(self, number: int, fingerprint: str) -> Secrets | None:
-        """What `store_next` kept, until these secrets or later ones were stored. Raises StorageDamaged."""
+        """Return a candidate saved by `store_next`, unless `store` has superseded it. Raises StorageDamaged."""
         return self._read(_next_file(number, fingerprint))
 
     def store_next(self, secrets: Secrets) -> None:
-        """Keep secrets, durably, that the cluster may decide to use. Several may wait for that at once."""
+        """Durably store a candidate for the cluster's next secrets. Several candidates may be pending concurrently."""
         self._write(_next_file(secrets.number, secrets.fingerprint), secrets.encode().encode())
 
     def _read(self, name: str) -> Secrets | None:
@@ -215,7 +224,7 @@ class SecretsFolder:
             raise StorageDamaged(error.message, path=str(path)) from None
 
     def node_key(self) -> ec.EllipticCurvePrivateKey:
-        """This node's own key. It is made and stored on first use. Raises StorageDamaged."""
+        """Return this node's private key, generating and storing it on first use. Raises StorageDamaged."""
         path = self.path / NODE_KEY_FILE
         try:
             key = load_pem_private_key(path.read_bytes(), None)
@@ -225,7 +234,7 @@ class SecretsFolder:
             key = ec.generate_private_key(ec.SECP256R1())
             self._write(NODE_KEY_FILE, key_pem(key))
         except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise StorageDamaged(f"{path} is not the key of a node", path=str(path)) from None
+            raise StorageDamaged(f"{path} is not a valid node key", path=str(path)) from None
         return key
 
     def _write(self, name: str, data: bytes) -> None:

@@ -1,6 +1,6 @@
 """TLS contexts for the peer port and for clients.
 
-Invariant: the peer port trusts the cluster's own authorities and no others, and speaks TLS 1.3 only.
+Invariant: the peer port trusts only the cluster's own certificate authorities (CAs), and accepts only TLS 1.3.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ ALPN: Final = ["h2", "http/1.1"]
 
 @dataclass(frozen=True, slots=True)
 class PeerContexts:
-    """accepting: asks for a certificate but does not insist, because a node that joins has none yet. authority: the certificate
-    (PEM) of the one that the cluster has now.
+    """The TLS contexts for connections between nodes.
+
+    accepting: for inbound connections. A client certificate is optional, because a joining node has none yet.
+    dialling: for outbound connections.
+    authority: the cluster's current CA certificate (PEM).
     """
 
     accepting: ssl.SSLContext
@@ -27,16 +30,17 @@ class PeerContexts:
 
 
 def peer_contexts(own: Certificate, authority_pem: bytes, former_pem: bytes = b"") -> PeerContexts:
-    """own: this node's certificate. former_pem: authorities that the cluster had before, which nodes that were away still have.
+    """Build the contexts for the peer port. They verify the chain, and the peer handshake checks the node's name.
 
-    Whom a certificate names is not checked here, but when the connection opens.
+    own: this node's certificate.
+    former_pem: the cluster's earlier CAs, which nodes that missed a rotation still use.
     """
     accepting = _context(ssl.PROTOCOL_TLS_SERVER, own)
     accepting.verify_mode = ssl.CERT_OPTIONAL
-    accepting.num_tickets = 0  # nobody resumes a session
+    accepting.num_tickets = 0  # sessions are never resumed
     dialling = _context(ssl.PROTOCOL_TLS_CLIENT, own)
     dialling.check_hostname = False  # the certificate has the node's name, not its address
-    dialling.set_ecdh_curve("prime256v1")  # OpenSSL's list of all groups took three times as long
+    dialling.set_ecdh_curve("prime256v1")  # OpenSSL's default list of groups takes three times as long
     for context in (accepting, dialling):
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.load_verify_locations(cadata=(authority_pem + former_pem).decode())
@@ -44,7 +48,7 @@ def peer_contexts(own: Certificate, authority_pem: bytes, former_pem: bytes = b"
 
 
 def newcomer_context(authority_pem: bytes) -> ssl.SSLContext:
-    """For a node that has an invitation and no certificate yet. authority_pem: compared with the invitation before."""
+    """Build the context for a joining node without a certificate. The caller checks `authority_pem` against the invitation."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
@@ -53,7 +57,7 @@ def newcomer_context(authority_pem: bytes) -> ssl.SSLContext:
 
 
 def gateway_context(own: Certificate) -> ssl.SSLContext:
-    """For the port of clients, who prove themselves by tokens."""
+    """Build the context for the client port, where clients authenticate with tokens instead of certificates."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, own)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(ALPN)
@@ -67,12 +71,12 @@ def _context(protocol: int, own: Certificate) -> ssl.SSLContext:
 
 
 def show(own: Certificate, context: ssl.SSLContext) -> None:
-    """Show this certificate on new connections. If the context had one before, its key must be of the same type.
+    """Use this certificate for new connections. If it replaces another, both keys must be of the same type.
 
-    Python's ssl reads certificates from files only, so the pair stands in one that only this user can read, for a moment.
+    Python's ssl loads certificates only from files, so the pair is briefly written to a file that only this user can read.
     """
     with tempfile.NamedTemporaryFile(prefix="moot-", suffix=".pem") as file:
         file.write(own.certificate + own.key)
         file.flush()
-        # Without a password, OpenSSL asks for that of an encrypted key at the terminal, and the whole node waits.
+        # Without a password argument, OpenSSL prompts on the terminal for an encrypted key, which blocks the whole node.
         context.load_cert_chain(file.name, password="")

@@ -1,21 +1,21 @@
-"""Signs and checks the tokens by which users prove who they are.
+"""Signing and verification of the tokens with which users authenticate.
 
-A token is a JWT (RFC 7519), signed with Ed25519 by the key that all nodes of the cluster share:
+A token is a JWT (RFC 7519), signed with the Ed25519 key that all nodes of the cluster share:
 
-    iss, aud     the cluster: a token of another one is worth nothing here
-    sub          the agent: `alice` of `alice@staff`
+    iss, aud     the cluster; tokens of other clusters are rejected
+    sub          the agent: `alice` in `alice@staff`
     authority    `staff`
-    iat, exp     from when until when, Unix seconds
-    spaces       whose documents it is for; left out if it is for all, and for administration
+    iat, exp     the validity period, in Unix seconds
+    spaces       the spaces to which the token is restricted; omitted if it is valid for all spaces and for administration
 
-Whether the cluster has that authority, whether the token was revoked, and what the principal may do, is decided in
-`cluster.gateway`. Tokens of other issuers come here too, and are checked by `issuers.py`.
+`cluster.gateway` checks whether the authority exists, whether the token was revoked, and what the principal may do. Tokens from
+external issuers also arrive here, and are passed to `issuers.py`.
 
-Invariants
-- The key decides how a signature is checked, never the token.
-- What a stranger sends costs little: everything that needs no signature is checked first, and the signatures of one address
-  that failed have a limit.
-- No error and no log shows a token.
+Invariants:
+- The key determines the signature algorithm, never the token.
+- Unauthenticated clients can cause little work: all cheap checks precede the signature check, and failed signature checks are
+  rate-limited per address.
+- Tokens never appear in errors or logs.
 """
 
 from __future__ import annotations
@@ -41,25 +41,28 @@ if TYPE_CHECKING:
 ALGORITHM: Final = "EdDSA"
 KEY_ID_CHARACTERS: Final = 16
 TOKEN_BYTES_MAX: Final = 8192
-"""Other issuers write all groups and roles of a user into a token."""
+"""The maximum size of any token. External issuers may include all of a user's groups and roles."""
 SIGNED_BYTES_MAX: Final = 4096
-"""Of a token that the cluster signs."""
+"""The maximum size of a token that the cluster signs."""
 LEEWAY_S: Final = 10
-"""By how much the clocks of two machines may differ."""
+"""The tolerated clock skew between machines."""
 REMEMBERED_MAX: Final = 16_384
-"""Tokens whose check is cached."""
+"""The capacity of the cache of verified tokens."""
 FAILED_SIGNATURES_PER_SECOND: Final = 50
-"""Of one address. Further unknown tokens from there are refused without a look at their signature."""
+"""The limit per address. Beyond it, uncached tokens from that address are rejected without a signature check."""
 
-_RENEW: Final = "get a new one: moot token create"
+_RENEW: Final = "get a new one with `moot token create`"
 _SCHEME: Final = "moot://"
 OPAQUE_DOTS: Final = (0, 4)
-"""How many dots a token has that is a random text, or encrypted (JWE)."""
+"""The number of dots in an opaque token and in an encrypted one (JWE)."""
 
 
 class Token(msgspec.Struct, frozen=True, gc=False):
-    """What a valid token says. expires_s, issued_s: Unix seconds. spaces: none if it is for the whole cluster. key: the id of
-    the key that signed it, as the cluster or another issuer has it.
+    """The verified claims of an authentication token.
+
+    expires_s, issued_s: times in Unix seconds.
+    spaces: the spaces to which it is restricted, or empty if it is valid for the whole cluster.
+    key: the ID of the signing key, which belongs to the cluster or an external issuer.
     """
 
     principal: Principal
@@ -70,19 +73,23 @@ class Token(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def refused_from_s(self) -> int:
-        """When no node takes it any more."""
+        """The time from which every node rejects the token."""
         return self.expires_s + LEEWAY_S
 
 
 _Seconds = Annotated[int, msgspec.Meta(ge=-(2**53), le=2**53)]
-"""Times are compared with the clock before the signature is checked, and larger numbers may fit no float."""
+"""A bounded timestamp. Times are compared with the clock before the signature check, and huge ones could overflow a float."""
 
 
 class _Issued(msgspec.Struct):
+    """The issuer claim of a token, which selects how the token is verified."""
+
     iss: str = ""
 
 
 class _Claims(msgspec.Struct):
+    """The claims of a token that the cluster has signed."""
+
     iss: str
     aud: str
     sub: str
@@ -93,7 +100,7 @@ class _Claims(msgspec.Struct):
 
 
 class TokenSigner:
-    """Signs tokens with the cluster's key."""
+    """A signer that issues user tokens with the cluster's key."""
 
     def __init__(self, key: Ed25519PrivateKey, cluster_id: str) -> None:
         self._cluster_id = cluster_id
@@ -105,7 +112,10 @@ class TokenSigner:
         self._key_id = _key_id(key.public_key())
 
     def create(self, principal: str, ttl_s: int, now_s: int, spaces: Collection[str] = ()) -> str:
-        """A token for `agent@authority`, valid for `ttl_s` seconds. Raises InvalidName, and TooLarge for too many spaces."""
+        """Issue a token for `agent@authority` that lasts `ttl_s` seconds.
+
+        Raises InvalidName, or TooLarge for too many spaces.
+        """
         who = Principal.parse(principal)
         claims: dict[str, Any] = {
             "iss": _issuer(self._cluster_id),
@@ -124,16 +134,16 @@ class TokenSigner:
 
 
 class Signatures:
-    """Checks signatures. One address can make this node compute few that are wrong."""
+    """A verifier of token signatures that rate-limits failed attempts per client address."""
 
     def __init__(self) -> None:
         self._signatures = jwt.PyJWS()
         self._second = 0
         self._failed: dict[str, int] = {}
-        """Failed signatures of this second, by address."""
+        """The number of failed checks in the current second, by address."""
 
     def read(self, token: str) -> tuple[dict[str, Any], bytes] | None:
-        """The header and the payload of a token, which prove nothing yet; None if it is not signed text (JWS)."""
+        """Return a token's unverified header and payload, or None if it is not a JWS."""
         try:
             parts = self._signatures.decode_complete(token, options={"verify_signature": False})
             return parts["header"], parts["payload"]
@@ -141,25 +151,29 @@ class Signatures:
             return None  # the cause could quote the token
 
     def check(self, token: str, key: Any, algorithm: str, address: str, now_s: float) -> None:
-        """algorithm: that of the key. address: of the caller. Raises Unauthenticated."""
+        """Verify a token's signature with a key and that key's algorithm, for a caller at `address`. Raises Unauthenticated."""
         second = int(now_s)
         if second != self._second:
             self._second = second
             self._failed.clear()
         failed = self._failed.get(address, 0)
         if failed >= FAILED_SIGNATURES_PER_SECOND:
-            refuse("too_many_failures", "too many forged tokens come from this address; try again in a second")
+            refuse("too_many_failures", "too many invalid tokens from this address; retry in a second")
         try:
             self._signatures.decode(token, key, [algorithm])
         except jwt.InvalidTokenError:
             self._failed[address] = failed + 1
         else:
             return
-        refuse("signature", "the signature of this token is wrong: it was altered, or cut when it was copied; get a new one")
+        refuse("signature", "invalid token signature: the token was altered or copied incompletely; get a new one")
 
 
 class TokenVerifier:
-    """Checks tokens. keys: the cluster's public keys. issued: the tokens of other issuers; None if the cluster takes none."""
+    """A caching verifier for user tokens.
+
+    keys: the cluster's public keys.
+    issued: the verifier for tokens from external issuers, or None if the cluster accepts none.
+    """
 
     def __init__(self, keys: Iterable[Ed25519PublicKey], cluster_id: str, issued: IssuedTokens | None = None) -> None:
         self.replace_keys((key, math.inf) for key in keys)
@@ -168,31 +182,35 @@ class TokenVerifier:
         self._signatures = Signatures()
 
     def replace_keys(self, keys: Iterable[tuple[Ed25519PublicKey, float]]) -> None:
-        """Take the tokens of these keys from now on, and no others. Each key counts until a time, Unix seconds."""
+        """Accept tokens from only these keys from now on, each until its given time in Unix seconds."""
         self._keys = {_key_id(key): (key, until_s) for key, until_s in keys}
         self._known: dict[str, Token] = {}
-        """Valid tokens by their text, the oldest first. Their SHA-256 would take longer than all the rest of a call's check."""
+        """Verified tokens, oldest first.
+
+        They are keyed by their text, because hashing would dominate the cost of a cache hit.
+        """
 
     def counts(self, token: Token, now_s: float) -> bool:
-        """Whether the key that signed a valid token still counts."""
+        """Whether the key that signed a verified token is still trusted."""
         if token.key in self._keys:
             return self._keys[token.key][1] > now_s
         return self._issued is not None and self._issued.counts(token)
 
     def know(self, authorities: tuple[Authority, ...]) -> None:
-        """Take over new decisions about authorities."""
+        """Update the trusted authorities from the cluster metadata."""
         if self._issued is not None:
             self._issued.know(authorities)
 
     def verify(self, token: str, address: str, now_s: float) -> Token:
-        """What a token proves. address: of the caller. Raises Unauthenticated; `cause` in its details names what is wrong.
-        Raises Unavailable if that is not known at the moment.
+        """Verify a token from a caller at `address`, and return its claims.
+
+        Raises Unauthenticated, with the `cause` in its details, or Unavailable if the token cannot be verified yet.
         """
         known = self._known.get(token)
         if known is not None and now_s < known.expires_s:
             return known
         if len(token) > TOKEN_BYTES_MAX:
-            refuse("malformed", f"a token has at most {TOKEN_BYTES_MAX} characters")
+            refuse("malformed", f"a token must be at most {TOKEN_BYTES_MAX} characters long")
         if self._issued and (known := self._issued.remembered(token, now_s)) is not None:
             return known
         header, payload = self._read(token)
@@ -206,7 +224,7 @@ class TokenVerifier:
         key_id = str(header.get("kid"))
         key, until_s = self._keys.get(key_id, (None, 0.0))
         if header.get("alg") != ALGORITHM or until_s <= now_s:
-            refuse("signature", f"this token is not signed with the key that the cluster has now; {_RENEW}")
+            refuse("signature", f"this token is not signed with the cluster's current key; {_RENEW}")
         self._signatures.check(token, key, ALGORITHM, address, now_s)
         expires_s = int(min(claims.exp, until_s))
         valid = Token(principal_of(claims.sub, claims.authority), expires_s, claims.iat, claims.spaces, key_id)
@@ -219,14 +237,14 @@ class TokenVerifier:
         if self._issued and token.count(".") in OPAQUE_DOTS:
             refuse(
                 "opaque",
-                "only its issuer can read this token. Auth0: name the identifier of your API as `audience` when people log in. "
+                "only the issuer can verify this opaque token. Auth0: pass your API identifier as `audience` at login. "
                 "Others: send an access token that is a JWT, or the ID token",
             )
         return self._signatures.read(token) or _refuse_strange()
 
     def _check_claims(self, claims: _Claims, now_s: float) -> None:
         if claims.iss != _issuer(self._cluster_id) or claims.aud != self._cluster_id:
-            refuse("other_cluster", f"this token is for another cluster than this one, {self._cluster_id}; {_RENEW}")
+            refuse("other_cluster", f"this token is for another cluster (this one is {self._cluster_id}); {_RENEW}")
         check_times(claims.iat, claims.exp, now_s, _RENEW)
 
 
@@ -236,16 +254,16 @@ def refuse(cause: str, message: str) -> NoReturn:
 
 
 def check_times(from_s: float, expires_s: float, now_s: float, renew: str = "log in again") -> None:
-    """Raises Unauthenticated for a token that is not valid now. renew: what helps."""
+    """Raise Unauthenticated unless the token is currently valid. `renew` is the advice to give for an expired token."""
     if expires_s + LEEWAY_S <= now_s:
         refuse("expired", f"this token expired {_duration(now_s - expires_s)} ago; {renew}")
     if from_s - LEEWAY_S > now_s:
         early = _duration(from_s - now_s)
-        refuse("not_yet_valid", f"this token is valid in {early} only: the clock of this node or of its signer is wrong")
+        refuse("not_yet_valid", f"this token is not valid for another {early}: check the clocks of this node and the issuer")
 
 
 def principal_of(agent: str, authority: str) -> Principal:
-    """Whom a token names. Raises Unauthenticated for a text that is no name."""
+    """Return the principal that a token names. Raises Unauthenticated if the name is invalid."""
     try:
         return Principal.parse(f"{agent}@{authority}")
     except InvalidName as error:
@@ -253,11 +271,11 @@ def principal_of(agent: str, authority: str) -> Principal:
 
 
 def _refuse_strange() -> NoReturn:
-    refuse("malformed", "this is not a token of a Moot cluster, or a part of it is missing")
+    refuse("malformed", "this is not a Moot token, or it is incomplete")
 
 
 def _issuer_of(payload: bytes) -> str:
-    """Who says that it has signed a token."""
+    """Return the unverified issuer of a token."""
     try:
         return msgspec.json.decode(payload, type=_Issued).iss
     except UNDECODABLE:

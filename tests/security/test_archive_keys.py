@@ -35,7 +35,7 @@ def test_an_object_comes_back_and_shows_nothing_meanwhile(size: int) -> None:
 
 
 def test_no_object_takes_the_place_of_another_one() -> None:
-    with pytest.raises(ArchiveDamaged, match="log/2 is damaged, or was stored under another name"):
+    with pytest.raises(ArchiveDamaged, match="log/2 is corrupt"):
         KEYS.decrypt("log/2", KEYS.encrypt("log/1", OBJECT))
 
 
@@ -60,8 +60,8 @@ def test_a_new_key_reads_what_older_ones_have_encrypted_and_what_nobody_has() ->
     both = ArchiveKeys([NEW, OLD])
     assert both.decrypt("log/1", before) == both.decrypt("log/1", OBJECT) == OBJECT
     assert KEYS.decrypt("log/1", both.encrypt("log/1", OBJECT)) == OBJECT, "new objects need the first key alone"
-    for keys, known in ((KEYS, "the file has"), (NO_KEYS, "there is no key here")):
-        with pytest.raises(KeyMissing, match=f"log/1 is encrypted with key [0-9a-f]{{8}}, and {known}"):
+    for keys, known in ((KEYS, "the key file has"), (NO_KEYS, "no key is configured")):
+        with pytest.raises(KeyMissing, match=f"log/1 is encrypted with key [0-9a-f]{{8}}, but {known}"):
             keys.decrypt("log/1", before)
 
 
@@ -83,11 +83,11 @@ def test_a_key_file_is_read_as_people_save_it(saved: bytes, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("saved", "why"),
     [
-        (b" \n# nothing yet\n", "has no key"),
-        (f"{line(NEW)}\n{line(OLD)[:-4]}".encode(), "line 2 of .* is no key. This makes one: head -c 32 /dev/urandom"),
-        (NEW.hex().encode(), "line 1 of .* is no key"),
-        (b"-----BEGIN PRIVATE KEY-----", "line 1 of .* is no key"),
-        (b"\xff\x00\x80", "is no text"),
+        (b" \n# nothing yet\n", "contains no keys"),
+        (f"{line(NEW)}\n{line(OLD)[:-4]}".encode(), "line 2 of .* is not a valid key.* head -c 32 /dev/urandom"),
+        (NEW.hex().encode(), "line 1 of .* is not a valid key"),
+        (b"-----BEGIN PRIVATE KEY-----", "line 1 of .* is not a valid key"),
+        (b"\xff\x00\x80", "not a text file"),
         (None, "No such file"),
     ],
 )

@@ -127,12 +127,12 @@ def test_what_proves_nothing_is_refused_by_its_cause(token: str, cause: str) -> 
 
 def test_errors_say_what_to_change_at_the_provider() -> None:
     for token, told in (
-        ("Ib1Yq8hGx2Jm0K3T", "identifier of your API as `audience`"),
+        ("Ib1Yq8hGx2Jm0K3T", "API identifier as `audience`"),
         (shared_secret("k1"), "migrate to JWT signing keys"),
         (KEYCLOAK.token(NOW_S, aud=None), "audience mapper"),
         (KEYCLOAK.token(NOW_S, aud=None, azp="https://app.example"), "Clerk: add the claim `aud`"),
         (KEYCLOAK.token(NOW_S, aud=None, client_id="chat", token_use="access"), "Cognito: send the ID token"),
-        (KEYCLOAK.token(NOW_S, aud="account"), "is for 'account', and this cluster takes those for 'chat'"),
+        (KEYCLOAK.token(NOW_S, aud="account"), "audience is 'account', but this cluster requires 'chat'"),
     ):
         assert told in refusal(token).message
 
@@ -202,12 +202,12 @@ def test_so_many_tokens_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("keys", "told"),
     [
-        ("<html>", "no JWK Set"),
-        ("[" * 100_000, "no JWK Set"),
-        (b'{"keys":[{"kid":"\xff"}]}', "no JWK Set"),
+        ("<html>", "invalid JWK Set"),
+        ("[" * 100_000, "invalid JWK Set"),
+        (b'{"keys":[{"kid":"\xff"}]}', "invalid JWK Set"),
         ({"keys": []}, "HS256"),
         ({"keys": [{"kty": "oct", "k": "c2VjcmV0", "kid": "1", "alg": "HS256"}]}, "HS256"),
-        ({"keys": [jwk(rsa_key(), "1", "RSA-OAEP", use="enc")]}, "no key of this JWK Set"),
+        ({"keys": [jwk(rsa_key(), "1", "RSA-OAEP", use="enc")]}, "no key that can verify"),
         ({"keys": [jwk(rsa_key(), "1", "RS256", d="AQAB")]}, "private keys"),
     ],
 )

@@ -49,7 +49,7 @@ def changed(**values: object) -> str:
     ],
 )
 def test_other_texts_are_refused_without_quoting_them(text: str | bytes) -> None:
-    with pytest.raises(ConfigurationInvalid, match="this-file is not what `moot secrets create` prints") as refused:
+    with pytest.raises(ConfigurationInvalid, match="this-file is not a valid secrets file") as refused:
         Secrets.decode(text, "this-file")
     assert refused.value.__cause__ is None
 
@@ -71,7 +71,7 @@ def test_secrets_that_replaced_others_know_them_and_not_their_keys() -> None:
 
 
 def test_a_newer_format_is_named() -> None:
-    with pytest.raises(ConfigurationInvalid, match="format 2, this release reads 1"):
+    with pytest.raises(ConfigurationInvalid, match=r"format 2, .* only 1"):
         Secrets.decode(changed(format=2), "here")
 
 

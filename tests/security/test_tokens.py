@@ -126,10 +126,10 @@ def test_a_replaced_key_counts_until_its_time(verifier: TokenVerifier) -> None:
     verifier.replace_keys([(FOREIGN.public_key(), math.inf), (KEY.public_key(), NOW_S + 60)])
     assert verifier.verify(TokenSigner(FOREIGN, CLUSTER).create("bob@staff", 60, NOW_S), HERE, NOW_S)
     assert verifier.verify(old, HERE, NOW_S).expires_s == NOW_S + 60
-    with pytest.raises(Unauthenticated, match="the key that the cluster has now"):
+    with pytest.raises(Unauthenticated, match="current key"):
         verifier.verify(old, HERE, NOW_S + 60)
     verifier.replace_keys([(FOREIGN.public_key(), math.inf)])
-    with pytest.raises(Unauthenticated, match="the key that the cluster has now"):
+    with pytest.raises(Unauthenticated, match="current key"):
         verifier.verify(old, HERE, NOW_S)
 
 
