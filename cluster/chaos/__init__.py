@@ -1,4 +1,4 @@
-"""Chaos tests for document types: the author says what users do and what must always hold, Moot does the rest.
+"""Chaos tests for document types. You declare user actions and invariants, and Moot checks them while it injects faults.
 
     class Table(Chaos[Cards]):
         @rule
@@ -12,10 +12,10 @@
     def test_cards(chaos: RunChaos) -> None:
         chaos(Table)
 
-declaration.py  the class, its decorators, and what they declare
-actor.py        the users of a run: what they see, do and have done
+declaration.py  the test base class, its decorators, and the parsed declaration
+actor.py        the simulated users of a run, and the record of their calls
 
-This package only says what a test consists of. `chaos.authored` runs it.
+This package only declares tests. `chaos.authored` runs them.
 """
 
 from cluster.chaos.actor import Actor, Call, Run

@@ -1,7 +1,7 @@
-"""The users of a run: what they see, do and have done.
+"""The simulated users (actors) of a chaos run, and the record of their calls.
 
-Rules are coroutines, so that a user can wait for an answer while others go on. They await nothing but the messages of their
-actor, so a run needs no event loop: whoever runs the test goes on with a rule when its answer is there.
+Rules are coroutines, so that one actor can wait for a result while the others continue. A rule awaits only its actor's
+messages, so no event loop is needed: the test runner resumes the rule when the result arrives.
 """
 
 from __future__ import annotations
@@ -24,17 +24,19 @@ from cluster.ids import Position
 DONE: Final = "done"
 UNKNOWN: Final = "unknown"
 ANSWERED, DECLINED = "ask.answer", "ask.refuse"
-"""Stand for a channel where an actor answers a question, or ends it."""
+"""The pseudo-channels of the calls with which an actor answers or refuses an ask."""
 
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """One message of an actor.
+    """The record of one message that an actor sent in a chaos run, and of its outcome.
 
-    answer: what the handler returned. outcome: "done", the name of the refusal, or "unknown" if the actor never learned it.
-    applied: whether the message took effect. Known once the run is over, whatever the outcome was for the actor.
-    request: the payload of an HTTP request. Then the channel is its method and route: "DELETE /notes/{at}". For an answer to a
-    question it is "ask.answer".
+    channel: the message's name. For an HTTP request, it is the method and route, such as "DELETE /notes/{at}". For an answer to
+    an ask, it is "ask.answer".
+    answer: the handler's return value.
+    outcome: "done", the name of the refusal, or "unknown" if the actor never learned the outcome.
+    applied: whether the message took effect. It is set when the run ends, even if the outcome was unknown.
+    request: the payload of an HTTP request.
     """
 
     who: str
@@ -52,7 +54,7 @@ class Call:
 
 
 class Message:
-    """A message that `await` sends. The result is the answer; a refusal is raised."""
+    """A message from an actor that is sent when it is awaited. The await returns the handler's result or raises its refusal."""
 
     __slots__ = ("_send", "call", "sent")
 
@@ -72,7 +74,12 @@ class Message:
 
 
 class Question:
-    """What the document asks an actor. id: stays the same. request: as JSON. deadline: when it ends without an answer."""
+    """An open ask from the document to an actor in a chaos run.
+
+    id: the ask's stable id.
+    request: the request in JSON form.
+    deadline: when the ask times out.
+    """
 
     def __init__(self, ask: OpenAsk, message: Callable[[str, dict[str, Any]], Message]) -> None:
         self.id = ask.id
@@ -81,58 +88,60 @@ class Question:
         self._message = message
 
     def answer(self, value: Any) -> Message:
-        """`await` answers it, and gives what the handler returns. If the document refuses, the question stays open."""
+        """Answer the ask. Await the call to get the handler's result. If the handler refuses, the ask stays open."""
         return self._message(ANSWERED, {"ask": self.id, "value": value})
 
     def refuse(self, reason: str) -> Message:
-        """`await` ends it without an answer."""
+        """Close the ask without an answer. The call must be awaited."""
         return self._message(DECLINED, {"ask": self.id, "refused": reason})
 
 
 class Left:
-    """What `leave` returns. Who awaits it means a message of that name."""
+    """The result of `Actor.leave`. Awaiting it raises TypeError, because the caller probably meant a message named `leave`."""
 
     def __await__(self) -> Generator[Message, None, None]:
-        raise TypeError('me.leave() closes the window: await me.send("leave", {...}) sends the message of that name')
+        raise TypeError('me.leave() disconnects and cannot be awaited: to send that message, use await me.send("leave", {...})')
         yield
 
 
 class Seat(Protocol):
-    """The place in a run from which an actor uses the document."""
+    """The interface through which an actor accesses the document under test. The test runner implements it."""
 
     @property
     def view(self) -> Any:
-        """What the actor sees of the document now. None if it does not see it."""
+        """The actor's current view, or None if it has none."""
         ...
 
     @property
     def position(self) -> Position:
-        """That of the view. Asked only while there is one."""
+        """The position of the view. Only valid while there is a view."""
         ...
 
     @property
     def now(self) -> datetime:
-        """The time, as the document has it."""
+        """The document's current time."""
         ...
 
     def asks(self) -> Sequence[OpenAsk]:
-        """What the document asks the actor now."""
+        """Return the open asks to the actor."""
         ...
 
     def send(self, call: Call) -> None:
-        """Send a message. `call.outcome` is set when its end is known, perhaps at once."""
+        """Send a message. `call.outcome` is set once the outcome is known, possibly before this returns."""
         ...
 
     def leave(self) -> None:
-        """Close the actor's window."""
+        """Disconnect the actor."""
         ...
 
 
 class Actor:
-    """A user. Each message of the document is a method: `await me.bid(cents=500)`.
+    """A simulated user in a chaos test. Each message of the document is available as a method: `await me.bid(cents=500)`.
 
-    who: the principal. random: for every choice of a rule; the same seed draws the same. calls: what this actor has sent.
-    route_of: the path with which the document has declared what takes a request, given its method and path.
+    who: the actor's principal.
+    random: a seeded random number generator. Use it for all choices in a rule, so that runs are reproducible.
+    calls: the messages that this actor has sent.
+    route_of: returns the declared route that matches an HTTP method and path.
     """
 
     def __init__(self, who: str, seat: Seat, route_of: Callable[[str, str], str] = lambda method, path: path) -> None:
@@ -145,26 +154,27 @@ class Actor:
 
     @property
     def view(self) -> Any:
-        """What this actor sees now, as a client gets it. None if the document does not let it in."""
+        """The actor's current view, as a client receives it. None if the document does not admit the actor."""
         return self._seat.view
 
     @property
     def position(self) -> Position | None:
-        """That of the view, as a client has it: an edit of a `Text` names its `index` as `base`. None without a view."""
+        """The position of the view, or None without a view. Pass its `index` as the `base` of a `Text` edit."""
         return None if self._seat.view is None else self._seat.position
 
     @property
     def now(self) -> datetime:
-        """The time, as the document has it. Simulated runs begin at noon on the first of January 2030."""
+        """The document's current time. Simulated runs start at noon on January 1, 2030."""
         return self._seat.now
 
     def send(self, channel: str, parameters: dict[str, Any] | None = None) -> Message:
-        """A message whose name is also a name of this class: `await me.send("view", {...})`."""
+        """Send a message by name, for names that collide with a member of this class: `await me.send("view", {...})`."""
         return self._message(Call(self.who, channel, dict(parameters or {})))
 
     def asks(self) -> list[Question]:
-        """What the document asks this actor now, oldest first: `await me.asks()[0].answer("yes")`. The run may have seen it
-        before the last answers, so what this actor knows to be closed is left out.
+        """Return the open asks to this actor, oldest first: `await me.asks()[0].answer("yes")`.
+
+        The runner's list may be stale, so asks that this actor knows to be closed are omitted.
         """
         asks = [ask for ask in self._seat.asks() if not ask.is_undo]
         asked = [Question(ask, lambda name, given: self._message(Call(self.who, name, given))) for ask in asks]
@@ -174,7 +184,7 @@ class Actor:
 
     @property
     def http(self) -> Requests[Message]:
-        """Requests to the HTTP handlers of the document: `await me.http.post("/sign", form={"text": "hello"})`."""
+        """A client for the document's HTTP handlers: `await me.http.post("/sign", form={"text": "hello"})`."""
         return Requests(self._request)
 
     def _request(self, request: Request, payload: bytes, sent: Sent) -> Message:
@@ -190,7 +200,7 @@ class Actor:
         return message
 
     def leave(self) -> Left:
-        """Close the window. The actor comes back with the next thing that it does."""
+        """Disconnect, as if the user closed the browser window. The actor reconnects with its next action."""
         self._seat.leave()
         return Left()
 
@@ -200,7 +210,7 @@ class Actor:
 
         def message(*unnamed: Any, **parameters: Any) -> Message:
             if unnamed:
-                raise TypeError(f"parameters of messages have names: await me.{channel}(name=...)")
+                raise TypeError(f"message arguments must be passed by keyword: await me.{channel}(name=...)")
             return self.send(channel, parameters)
 
         return message
@@ -210,18 +220,21 @@ class Actor:
         self._seat.send(call)
 
     def take_unsent(self) -> list[Message]:
-        """The messages since the last call that nobody has awaited, so that they were never sent."""
+        """Return the messages created since the last call that were never awaited, and so never sent."""
         messages, self._messages = self._messages, []
         return [message for message in messages if not message.sent]
 
 
 class Run:
-    """A run that is over, for `@eventually`. actors: in the order in which the test names them."""
+    """The record of a finished chaos run, which `@eventually` checks receive.
+
+    actors: the actors, in the order in which the test declares them.
+    """
 
     def __init__(self, actors: Sequence[Actor], calls: Sequence[Call]) -> None:
         self.actors = actors
         self._calls = calls
 
     def calls(self, channel: str = "") -> list[Call]:
-        """All messages of all actors in the order in which they were sent, or only those of one channel."""
+        """Return the messages of all actors in send order, optionally only those of one channel."""
         return [call for call in self._calls if not channel or call.channel == channel]

@@ -1,4 +1,4 @@
-"""The class that an author writes, its decorators, and what they declare."""
+"""The base class and decorators for writing a chaos test, and the parser for such a test class."""
 
 from __future__ import annotations
 
@@ -25,21 +25,25 @@ MarkedT = TypeVar("MarkedT")
 
 _MARK: Final = "_moot_chaos"
 _MISSPELT: Final = 0.8
-"""A name that is so similar to that of a setting, from 0 to 1, is taken for a mistake."""
+"""The similarity (0 to 1) above which an attribute name is treated as a misspelled setting."""
 
 
 class Silent(Exception):
-    """Raised by a function with `@answers` that leaves a question without an answer, until its time is up."""
+    """An exception that an `@answers` function raises to leave an ask unanswered until it times out."""
 
 
 class Chaos(Generic[DocumentT]):
-    """A chaos test of one document. There is a new object for each run, so `self` may keep what a check must remember.
+    """The base class for a chaos test of one document. Each run uses a new instance, so checks can keep state in `self`.
 
-    actors: who takes part, as principals. A name that is given twice is one user with two windows. The first one creates the
-    document. key: its own name, where that matters. create: the parameters of its constructor. lasts: how much time passes for
-    the document, so that its alarms ring. later: versions of the document that are deployed during the run, in this order.
-    workers: functions with @worker that answer the document. beside: documents of other projects or languages that are
-    deployed too, each in its space, in place of the class that the tested code has for it.
+    actors: the principals of the simulated users. A repeated name is one user with two connections. The first actor creates the
+    document.
+    key: the document's key, if it matters.
+    create: the arguments of the document's constructor.
+    lasts: how much time passes for the document, so that its alarms fire.
+    later: versions of the document class that are deployed during the run, in this order.
+    workers: the `@worker` functions that answer the document's asks.
+    beside: document classes from other projects or languages. Each is deployed to its own space, replacing the class that the
+    tested code declares for that space.
     """
 
     actors: Sequence[str] = ("ann@test", "bob@test", "cleo@test")
@@ -53,12 +57,14 @@ class Chaos(Generic[DocumentT]):
     _moot_reached: Callable[[str], None] | None = None
 
     def reached(self, what: str) -> None:
-        """Note that a run came to something that matters, in a rule or a check. `moot chaos sim` names what no run reached."""
+        """Mark a state of interest as reached, from a rule or check. `moot chaos sim` reports the marks that no run reached."""
         if self._moot_reached is not None:
             self._moot_reached(what)
 
 
 class _Kind(Enum):
+    """The decorator that was applied to a method of a chaos test."""
+
     RULE = "rule"
     INVARIANT = "invariant"
     SHOWN = "shown"
@@ -68,6 +74,8 @@ class _Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class _Mark:
+    """The metadata that a chaos test decorator attaches to a method."""
+
     kind: _Kind
     weight: float = 1
     principals: tuple[str, ...] = ()
@@ -75,7 +83,10 @@ class _Mark:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """One thing that an actor may do. weight: how often it is tried first, compared with the others."""
+    """An action that an actor can take in a chaos test, as declared with `@rule`.
+
+    weight: the relative probability that it is tried first.
+    """
 
     name: str
     function: Callable[[Any, Actor], Awaitable[None]]
@@ -84,7 +95,11 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Worker:
-    """A principal that the document asks. function: gives the answer to a request. takes_id: also takes the id of the ask."""
+    """A mock worker in a chaos test, as declared with `@answers`.
+
+    function: returns the answer to a request.
+    takes_id: whether the function also takes the ask's id.
+    """
 
     principal: str
     function: Callable[..., Any]
@@ -93,9 +108,10 @@ class Worker:
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """Everything that a test class declares, in the order of its source. Checks take an object of the class first.
+    """The parsed declaration of a chaos test class, in source order. Its checks take the test instance as their first argument.
 
-    functions, workers: who answers the document: functions with @worker, and those with `@answers`.
+    functions: the `@worker` functions that answer the document's asks.
+    workers: the mock workers declared with `@answers`.
     """
 
     cls: type[Chaos[Any]]
@@ -115,7 +131,7 @@ class Declaration:
 
     @property
     def answering(self) -> list[str]:
-        """Whom the test has answer what the document asks them, but for actors."""
+        """The principals whose asks are answered by workers rather than by actors."""
         return sorted({each.principal for each in self.functions} | {each.principal for each in self.workers})
 
 
@@ -128,9 +144,12 @@ def rule(*, weight: float) -> Callable[[RuleT], RuleT]: ...
 
 
 def rule(function: Any = None, /, *, weight: float = 1) -> Any:
-    """One thing that an actor may do: `async def rule(self, me)`. It ends at the first refusal."""
+    """Declare an action that an actor can take: `async def rule(self, me)`. The action ends at the first refusal.
+
+    weight: the relative probability that this rule is tried first.
+    """
     if not weight > 0:
-        raise ValueError(f"the weight of a rule is above 0, not {weight}")
+        raise ValueError(f"the weight of a rule must be positive, not {weight}")
 
     def decorate(decorated: RuleT) -> RuleT:
         _must_wait(decorated)
@@ -145,24 +164,25 @@ def _must_wait(function: Callable[..., Any]) -> None:
 
 
 def invariant(check: CheckT) -> CheckT:
-    """What holds for the whole state after every command: `def check(self, document)`."""
+    """Declare a check of the whole state that must pass after every command: `def check(self, document)`."""
     return _marked(_plain(check, "invariant"), _Mark(_Kind.INVARIANT))
 
 
 def shown(check: CheckT) -> CheckT:
-    """What holds for every view that an actor receives: `def check(self, me, view)`."""
+    """Declare a check that must pass for every view that an actor receives: `def check(self, me, view)`."""
     return _marked(_plain(check, "shown"), _Mark(_Kind.SHOWN))
 
 
 def eventually(check: CheckT) -> CheckT:
-    """What comes to hold once nothing fails any more and all is quiet: `def check(self, document, run)`."""
+    """Declare a check that must pass once faults have stopped and the cluster is idle: `def check(self, document, run)`."""
     return _marked(_plain(check, "eventually"), _Mark(_Kind.EVENTUALLY))
 
 
 def answers(principal: str) -> Callable[[AnswerT], AnswerT]:
-    """A worker that the document asks: `def answer(self, request)` returns the answer, which may come late or twice. It raises
-    `moot.workers.Final` if there will be none, and `Silent` to say nothing. A third parameter gets the id of the ask. Several
-    of these answer for several.
+    """Declare a mock worker for a principal: `def answer(self, request)` returns the answer, which may arrive late or twice.
+
+    The function can raise `moot.workers.Final` to close the ask without an answer, or `Silent` to let it time out. An optional
+    third parameter receives the ask's id. Stack the decorator to answer for several principals.
     """
 
     def decorate(function: AnswerT) -> AnswerT:
@@ -175,27 +195,28 @@ def answers(principal: str) -> Callable[[AnswerT], AnswerT]:
 
 def _plain(function: MarkedT, decorator: str) -> MarkedT:
     if inspect.iscoroutinefunction(function):
-        raise TypeError(f"@{decorator} takes an ordinary function: it does not wait")
+        raise TypeError(f"@{decorator} requires an ordinary function, not an `async def`")
     return function
 
 
 def _marked(function: MarkedT, mark: _Mark) -> MarkedT:
     before: _Mark | None = getattr(function, _MARK, None)
     if before is not None and before.kind is not mark.kind:
-        raise TypeError(f"a function is @{before.kind.value} or @{mark.kind.value}, not both")
+        raise TypeError(f"a function cannot be both @{before.kind.value} and @{mark.kind.value}")
     setattr(function, _MARK, mark)
     return function
 
 
 def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
-    """What a test class declares. Raises TypeError if something is missing or means nothing, InvalidName for an actor that
-    is no principal, or a key that no document can have.
+    """Parse and validate a chaos test class.
+
+    Raises TypeError for a missing or unknown declaration, and InvalidName for an invalid principal or key.
     """
     if not (isinstance(cls, type) and issubclass(cls, Chaos)):
-        raise TypeError(f"{cls!r} is no chaos test: derive a class from Chaos[YourDocument]")
+        raise TypeError(f"{cls!r} is not a chaos test: derive a class from Chaos[YourDocument]")
     document = _document_of(cls)
     if document is None:
-        raise TypeError(f"{cls.__name__} does not say which document it tests: class {cls.__name__}(Chaos[YourDocument])")
+        raise TypeError(f"{cls.__name__} does not specify its document: write class {cls.__name__}(Chaos[YourDocument])")
     found = {name: getattr(cls, name) for base in reversed(cls.__mro__) for name in vars(base)}
     marked = [(name, function, mark) for name, function in found.items() if (mark := getattr(function, _MARK, None))]
 
@@ -204,15 +225,15 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
 
     rules = tuple(Rule(name, function, mark.weight) for name, function, mark in marked if mark.kind is _Kind.RULE)
     if not rules:
-        raise TypeError(f"{cls.__name__} has no @rule, so nobody would do anything")
+        raise TypeError(f"{cls.__name__} must have at least one @rule")
     if isinstance(cls.actors, str) or not cls.actors:
-        raise TypeError(f'{cls.__name__}.actors is a list of principals, such as ("ann@test", "bob@test")')
+        raise TypeError(f'{cls.__name__}.actors must be a list of principals, such as ("ann@test", "bob@test")')
     actors = tuple(str(Principal.parse(str(who))) for who in cls.actors)
     if cls.key:
         check_key(cls.key)
     if unused := _unused(cls, found):
         known = ", ".join(name for name in Chaos.__annotations__ if not name.startswith("_"))
-        raise TypeError(f"{cls.__name__}.{unused} means nothing, and no rule or check reads it. A test has {known}")
+        raise TypeError(f"{cls.__name__}.{unused} is not a setting, and no rule or check reads it; the settings are {known}")
     workers = tuple(_workers(marked))
     return Declaration(
         cls=cls,
@@ -233,10 +254,10 @@ def read_declaration(cls: type[Chaos[Any]]) -> Declaration:
 
 
 def _beside(cls: type[Chaos[Any]], document: type[Document]) -> tuple[type[Document], ...]:
-    """The other documents of a test. Raises TypeError unless each is one, with a space of its own."""
+    """Validate a test's additional document classes. Raises TypeError unless each is a Document with its own space."""
     others = cls.beside
     if not isinstance(others, tuple | list) or not all(isinstance(one, type) and issubclass(one, Document) for one in others):
-        raise TypeError(f'{cls.__name__}.beside is a list of document classes, such as (load("people"),)')
+        raise TypeError(f'{cls.__name__}.beside must be a list of document classes, such as (load("people"),)')
     if len({one._moot_space for one in (document, *others)}) <= len(others):
         raise TypeError(f"{cls.__name__}.beside: two of its documents are in the same space")
     return tuple(others)
@@ -250,20 +271,21 @@ def _workers(marked: Sequence[tuple[str, Any, _Mark]]) -> Iterator[Worker]:
 
 
 def _functions(cls: type[Chaos[Any]], workers: Sequence[Worker]) -> tuple[Function[..., Any], ...]:
-    """The functions with @worker of a test. Raises TypeError if one is none, or if the test also answers for its principal."""
+    """Validate a test's `workers`. Raises TypeError for a function without @worker, or one that conflicts with @answers."""
     functions = tuple(cls.workers)
     for function in functions:
         if not isinstance(function, Function):
-            raise TypeError(f"{cls.__name__}.workers are functions with @worker, not {function!r}")
+            raise TypeError(f"{cls.__name__}.workers must be functions with @worker, not {function!r}")
         if any(worker.principal == function.principal for worker in workers):
-            raise TypeError(f"{function.name} answers for {function.principal}, and so does @answers: leave one out")
+            raise TypeError(f"{function.name} answers for {function.principal}, and so does @answers: remove one of them")
     check(functions)
     return functions
 
 
 def _unused(cls: type[Chaos[Any]], members: Mapping[str, Any]) -> str:
-    """A value of a test class that looks like a misspelt one of Moot, and that no function reads. Empty if there is none. Other
-    values may serve the body of the class, as in `create = {"minutes": minutes}`.
+    """Return the name of an unused class attribute that looks like a misspelled setting, or an empty string.
+
+    Other unused attributes are allowed, because the class body may use them, as in `create = {"minutes": minutes}`.
     """
     functions = [member for member in members.values() if inspect.isfunction(member)]
     settings = [name for name in Chaos.__annotations__ if not name.startswith("_")]
@@ -275,7 +297,7 @@ def _unused(cls: type[Chaos[Any]], members: Mapping[str, Any]) -> str:
 
 
 def _document_of(cls: type) -> type[Document] | None:
-    """The document in `Chaos[...]` of a class or of the nearest base that names one."""
+    """Return the document class in `Chaos[...]` of a class or of its nearest base that specifies one."""
     for base in cls.__mro__:
         for named in vars(base).get("__orig_bases__", ()):
             arguments = get_args(named)

@@ -1,7 +1,7 @@
-"""One attempt at an ask: choose the function, call it, and pass its result to `delivery`.
+"""One attempt at an ask: select the function, call it, and pass its result to `delivery`.
 
-Invariant: only a function that fails or times out is tried again. A value that it returns after its timeout is delivered like
-any other: the document consumes it if the ask is still open, and otherwise `undo` gets it.
+Invariant: a function is retried only if it fails or times out. A value that it returns after its timeout is delivered like any
+other: the document consumes it if the ask is still open, and otherwise it is passed to `undo`.
 """
 
 from __future__ import annotations
@@ -22,16 +22,20 @@ from cluster.workers.task_backend import TaskBackend
 from cluster.workers.undo_asks import undo_dropped
 
 SHARE: Final = 0.9
-"""Of the time for which a document waits. An attempt ends before that, so that it is known how the question ended."""
+"""The fraction of an ask's remaining time that an attempt may use, which leaves time to report the outcome."""
 UNKNOWN_AGAIN: Final = timedelta(seconds=30)
-"""A question that no function takes is given back for this time. A worker with newer code may come."""
+"""The delay before an ask that matches no function is dispatched again, possibly to a worker with newer code."""
 ABANDONED_MAX: Final = 200
-"""With this many threads of a function hanging, its attempts fail immediately, so that other functions still get threads."""
+"""Once this many threads of a function are stuck, its attempts fail immediately, so that other functions still get threads."""
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """request: as JSON. age: the time since the first attempt began, as far as the cluster knows."""
+    """An ask that was dispatched to this worker, together with its request.
+
+    request: the request in JSON form.
+    age: the time since the first attempt began, as far as the cluster knows.
+    """
 
     ask: Ask
     request: Any
@@ -39,7 +43,7 @@ class Question:
 
 
 def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Function[..., Any], Any] | None:
-    """The function that takes a request, and the request as its type. None if there is none."""
+    """Return the function that best matches a request, and the request converted to its type. None if no function matches."""
     found: list[tuple[int, int, Function[..., Any], Any]] = []
     for function in functions:
         try:
@@ -50,13 +54,13 @@ def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Funct
 
 
 async def attempt(functions: Sequence[Function[..., Any]], question: Question, backend: TaskBackend) -> None:
-    """Let the function that takes a question answer it, or see to what comes next."""
+    """Make one attempt at an ask, and then deliver the result, schedule a retry, or give up."""
     ask = question.ask
     is_undo = ask.id.startswith(UNDO_PREFIX)
     found = chosen(functions, question.request["request"] if is_undo else question.request)
     if found is None:
         names = ", ".join(f"{function.name} takes {function.takes.name}" for function in functions)
-        backend.told(f"no function takes what {ask.document} asks: {str(question.request)[:200]}\n{names}")
+        backend.told(f"no worker function accepts the request from {ask.document}: {str(question.request)[:200]}\n{names}")
         backend.give_back(ask, UNKNOWN_AGAIN)
         return
     entry = backend.ledger.acquire(ask)
@@ -65,7 +69,7 @@ async def attempt(functions: Sequence[Function[..., Any]], question: Question, b
             backend.finish(ask)
         elif is_undo:
             await undo_dropped(Job(*found, ask, entry, backend), question.request["value"])
-        elif not entry.deliveries:  # otherwise the ask was handed out again, and the delivery in progress releases it
+        elif not entry.deliveries:  # otherwise this is a duplicate dispatch, and the delivery in progress releases the ask
             await _attempt(Job(*found, ask, entry, backend), question.age)
     finally:
         backend.ledger.release(ask)
@@ -84,10 +88,10 @@ async def _attempt(job: Job, age: timedelta) -> None:
 
 
 async def _run(job: Job, limit: timedelta) -> Any:
-    """Call the function. Raises what `call` raises."""
+    """Call the function. Propagates the errors of `call`."""
     function = job.function
     if job.backend.ledger.abandoned[function.name] >= ABANDONED_MAX:
-        raise RuntimeError(f"{ABANDONED_MAX} earlier calls still hang: give the function's requests a timeout")
+        raise RuntimeError(f"{ABANDONED_MAX} earlier calls are still stuck: set a timeout on the function's requests")
     try:
         return await call(function.function, function.arguments(job.request, job.ask), limit)
     except Abandoned as abandoned:
@@ -110,15 +114,15 @@ def _await_late(job: Job, thread: Future[Ended]) -> None:
 
 
 async def _failed(job: Job, error: Exception, began: datetime, age: timedelta) -> None:
-    """Report a failed attempt, and schedule the next one or end the ask. age: of the ask when the attempt began."""
+    """Report a failed attempt, and schedule a retry or close the ask. age: the ask's age when the attempt began."""
     function, ask, backend = job.function, job.ask, job.backend
     now = backend.now()
     pause = function.pause(ask.attempt, age + (now - began), backend.draw())
     if pause is not None and pause >= ask.deadline - now:
         pause = None
-    again = "no more attempts" if pause is None else f"again in {pause.total_seconds():.1f} s"
+    again = "no more attempts" if pause is None else f"retrying in {pause.total_seconds():.1f} s"
     if (late_s := (began - ask.deadline).total_seconds()) >= 1:
-        again += f": by the clock here the question had ended {late_s:.0f} s before. Is the clock of this machine ahead?"
+        again += f": the ask had expired {late_s:.0f} s earlier by the local clock; check whether this machine's clock is ahead"
     backend.told(f"{function.name} failed for {ask.document}, attempt {ask.attempt}, {again}\n{traceback_of(error)}")
     if pause is None:
         await give_up(job, f"no answer after {ask.attempt} attempts", undoes=True)

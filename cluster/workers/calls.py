@@ -1,7 +1,7 @@
-"""Calls an author's function with a timeout.
+"""Calls a worker function with a timeout.
 
-Python cannot stop a thread. So a synchronous function that exceeds its timeout is abandoned: the caller continues, and can
-still collect the result.
+Python cannot stop a thread, so a synchronous function that exceeds its timeout is abandoned: the caller continues, and can
+still collect the result later.
 """
 
 from __future__ import annotations
@@ -26,14 +26,20 @@ _NOT_THE_AUTHORS: Final = (_PACKAGE, asyncio.__file__.rpartition(os.sep)[0], imp
 
 
 class Ended(NamedTuple):
-    """The result of a thread. error: what the function raised; None if it returned `value`."""
+    """The outcome of a function that ran in a thread.
+
+    error: the exception that it raised, or None if it returned `value`.
+    """
 
     value: Any = None
     error: BaseException | None = None
 
 
 class Abandoned(TimeoutError):
-    """A synchronous function has exceeded its timeout. thread: completes if the function ever ends."""
+    """Raised when a synchronous worker function exceeds its timeout and is left running.
+
+    thread: a future that completes if the function ever finishes.
+    """
 
     def __init__(self, message: str, thread: Future[Ended]) -> None:
         super().__init__(message)
@@ -41,9 +47,9 @@ class Abandoned(TimeoutError):
 
 
 async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: timedelta) -> Any:
-    """Call an author's function, in a thread unless it is `async`. Raises what it raises, or TimeoutError."""
+    """Call a worker function, in a thread unless it is `async`. Propagates its exceptions, or raises TimeoutError."""
     limit_s = limit.total_seconds()
-    cause = f"after {limit_s:g} s, by `timeout` or the end of the question"
+    cause = f"after {limit_s:g} s because of `timeout` or the ask's deadline"
     try:
         if not inspect.iscoroutinefunction(function):
             thread = _start(partial(function, *arguments))
@@ -66,12 +72,12 @@ async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: 
                 raise TimeoutError(f"stopped {cause}") from error
             raise
     except SystemExit as error:
-        raise RuntimeError(f"the function wanted to end the process: {error!r}") from error
+        raise RuntimeError(f"the function tried to exit the process: {error!r}") from error
     except asyncio.CancelledError as error:
         task = asyncio.current_task()
         if task is None or task.cancelling():
             raise
-        raise RuntimeError("something that the function waited for was cancelled") from error
+        raise RuntimeError("an operation that the function awaited was cancelled") from error
 
 
 def _start(function: Callable[[], Any]) -> Future[Ended]:
@@ -82,7 +88,7 @@ def _start(function: Callable[[], Any]) -> Future[Ended]:
     def run() -> None:
         try:
             ended = Ended(function())
-        except BaseException as error:  # `call` raises it
+        except BaseException as error:  # re-raised by `call`
             ended = Ended(error=error)
         thread.set_result(ended)
 
@@ -91,7 +97,7 @@ def _start(function: Callable[[], Any]) -> Future[Ended]:
 
 
 def traceback_of(error: BaseException) -> str:
-    """The traceback from the author's first line on. Without such a line, only what is wrong."""
+    """Format a traceback, starting at the first frame of user code. Without such a frame, only the message is included."""
     frames: TracebackType | None = error.__traceback__
     while frames is not None and frames.tb_frame.f_code.co_filename.startswith(_NOT_THE_AUTHORS):
         frames = frames.tb_next

@@ -1,16 +1,16 @@
-"""Delivers the result of a function to the document, and calls `undo` if the document does not consume it.
+"""Delivers a function's result to the document, and calls `undo` if the document does not consume it.
 
     the reply to the answer                                   the ask    the worker
-    success, or a flow has kept the answer                    closed     is done
-    the handler failed, or the ask was closed before          closed     undoes the value
-    invalid, too large, refused by the handler, or aborted    open       ends the ask with the reason, then undoes the value
-    anything else, such as a frozen document                  open       holds the value and tries again, until the deadline
+    success, or a flow has retained the answer                closed     is done
+    the handler failed, or the ask was already closed         closed     undoes the value
+    invalid, too large, refused by the handler, or aborted    open       closes the ask with the reason, then undoes the value
+    anything else, such as a frozen document                  open       keeps the value and retries until the deadline
 
-An aborted answer is not sent again, because three aborts freeze the document.
+An aborted answer is not resent, because three aborts freeze the document.
 
-Invariant: a value is consumed or handed to `undo`, never both, unless the document has forgotten whether it took the value. A
-value is undone only once its ask is closed or past its deadline: otherwise another attempt could deliver the same receipt after
-the refund. A failed delivery never runs the function again.
+Invariant: a value is either consumed or passed to `undo`, never both, unless the document no longer knows whether it consumed
+the value. A value is undone only once its ask is closed or past its deadline; otherwise another attempt could deliver the same
+receipt after the refund. A failed delivery never reruns the function.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ from cluster.workers.ledger import Entry
 from cluster.workers.task_backend import Step, TaskBackend
 
 CLOSED: Final = (AskClosed, DocumentDeleted, UnknownDocument, UnknownSpace)
-"""The errors that say that an ask is not open. Asks end with their document."""
+"""The errors that mean that an ask is not open. Deleting a document closes its asks."""
 HOLD: Final = timedelta(minutes=5)
-"""For this time, no other worker gets an ask whose result is held here. It bounds the delay if this process dies."""
+"""How long an ask is withheld from other workers while its result awaits delivery. It bounds the delay if this process dies."""
 REDELIVERY: Final = Backoff(first=1, most=30)
 
 
 class Verdict(enum.Enum):
-    """The meaning of a reply for the result that was sent. See the table above."""
+    """The classification of a document's reply to a worker's answer. The module docstring lists the action for each case."""
 
     CONSUMED = enum.auto()
     FAILED = enum.auto()
@@ -77,7 +77,10 @@ def verdict_of(error: ClusterError | None) -> Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """An ask with the function that takes it. request: as the type of the function's parameter."""
+    """An ask in progress, together with the worker function that handles it.
+
+    request: the request, converted to the type of the function's parameter.
+    """
 
     function: Function[..., Any]
     request: Any
@@ -99,11 +102,11 @@ class Job:
 
 
 class _Postponed(Exception):
-    """The document cannot take the result now. The message says why."""
+    """Raised when a document temporarily cannot accept a worker's result. The message gives the reason."""
 
 
 async def deliver(job: Job, value: Any, since: datetime | None = None) -> None:
-    """Deliver the value that a function has returned, or undo it.
+    """Deliver a function's return value, or undo it.
 
     since: when the attempt was abandoned, if it was. Other attempts may have answered since then.
     """
@@ -116,7 +119,10 @@ async def deliver(job: Job, value: Any, since: datetime | None = None) -> None:
 
 
 async def give_up(job: Job, reason: str, *, undoes: bool) -> None:
-    """End an ask without an answer. undoes: whether failed attempts may have had an effect, so that `undo` gets None."""
+    """Close an ask without an answer.
+
+    undoes: whether to call `undo` with None, because failed attempts may have had effects.
+    """
 
     async def send() -> str:
         return reason if await _refuse(job, reason) else ""  # otherwise another attempt may have answered
@@ -125,7 +131,7 @@ async def give_up(job: Job, reason: str, *, undoes: bool) -> None:
 
 
 async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, undoes: bool = True) -> None:
-    """Repeat `send` until it decides or the deadline passes. send: returns why to undo the value; empty if not."""
+    """Retry `send` until it succeeds or the deadline passes. send: returns the reason to undo the value, or an empty string."""
     ask, backend = job.ask, job.backend
 
     async def step(number: int) -> None:
@@ -134,10 +140,10 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
             backend.finish(ask)
         except Exception as error:  # an unexpected error must not lose the value either
             why = str(error) if isinstance(error, _Postponed) else repr(error)
-            backend.give_back(ask, HOLD)  # a lease would take the place of an ask of another document
+            backend.give_back(ask, HOLD)  # holding the lease would occupy a slot that other documents' asks need
             if (left := ask.deadline - backend.now()) > timedelta():
                 if number == 1:
-                    backend.told(f"{job.function.name} holds its result for question {ask.id} of {ask.document}: {why}")
+                    backend.told(f"{job.function.name} will retry delivery for ask {ask.id} of {ask.document}: {why}")
                 pause = timedelta(seconds=REDELIVERY.pause_s(number, backend.draw()))
                 backend.later(min(pause, left), job.deferred(partial(step, number + 1)))
                 return
@@ -150,7 +156,7 @@ async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, u
 
 
 async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
-    """Send an answer. Returns why it does not count; empty if it does, or may. Raises _Postponed."""
+    """Send an answer. Returns why it was not consumed, or an empty string if it was or may have been. Raises _Postponed."""
     ask, entry, backend = job.ask, job.entry, job.backend
     error = AskClosed() if entry.closed else await backend.answer(job.function.principal, ask, answer, since or backend.now())
     verdict = verdict_of(error)
@@ -159,7 +165,7 @@ async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
         return ""
     match verdict:
         case Verdict.CLOSED:
-            return "" if answer == entry.consumed else "the question was closed"
+            return "" if answer == entry.consumed else "the ask was already closed"
         case Verdict.FAILED:
             entry.closed = True
             return error.message
@@ -169,15 +175,15 @@ async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
             return why
         case Verdict.REJECTED:
             return await _reject(job, error.message)
-        case Verdict.FORGOTTEN:  # undoing it might take back what the document counts on
+        case Verdict.FORGOTTEN:  # the document may rely on the answer, so undoing it is unsafe
             shown = answer[:200].decode(errors="replace")
-            backend.told(f"it is unknown whether {ask.document} took {shown} for question {ask.id}, so nothing is undone")
+            backend.told(f"it is unknown whether {ask.document} accepted {shown} for ask {ask.id}, so it is not undone")
             return ""
     raise _Postponed(error.message)
 
 
 async def _reject(job: Job, cause: str) -> str:
-    """End an ask whose answer cannot be delivered. Returns the reason. Raises _Postponed."""
+    """Close an ask whose answer cannot be delivered, and return the reason. Raises _Postponed."""
     reason = f"the answer could not be delivered: {cause}"
     await _refuse(job, reason)
     job.backend.told(f"{job.function.name} succeeded for {job.ask.document}, but {reason}")
@@ -185,38 +191,38 @@ async def _reject(job: Job, cause: str) -> str:
 
 
 async def _refuse(job: Job, reason: str) -> bool:
-    """End an ask without an answer. Returns False if it was closed before, or may have been. Raises _Postponed."""
+    """Close an ask without an answer. Returns False if it was already closed, or may have been. Raises _Postponed."""
     text = reason[:REASON_CHARACTERS_MAX].encode(errors="replace").decode()
     error = await job.backend.refuse(job.function.principal, job.ask, text)
     verdict = verdict_of(error)
-    # A handler can refuse an answer, but not the end of an ask.
+    # A handler can refuse an answer, but cannot prevent an ask from being closed.
     if error is None or verdict in (Verdict.CONSUMED, Verdict.FAILED) or isinstance(error, HandlerRefused):
         job.entry.closed = True
         return True
     if verdict in (Verdict.CLOSED, Verdict.FORGOTTEN):
         return False
-    raise _Postponed(f"{reason}, and the question cannot be ended: {error.message}")
+    raise _Postponed(f"{reason}, and the ask cannot be closed: {error.message}")
 
 
 async def _undo(job: Job, value: Any, why: str, number: int) -> None:
-    """Call `undo` until it succeeds. number: of the call."""
+    """Retry `undo` until it succeeds. number: the attempt number."""
     if (pause := await try_undo(job, value, why, number)) is not None:
         job.backend.later(pause, job.deferred(partial(_undo, job, value, why, number + 1)))
 
 
 async def try_undo(job: Job, value: Any, why: str, number: int) -> timedelta | None:
-    """Call `undo` once. Returns the pause before the next call; None if there is none. number: of the call."""
+    """Call `undo` once. Returns the delay before a retry, or None if none is needed. number: the attempt number."""
     function, document, backend = job.function, job.ask.document, job.backend
     if function.undoes is None:
-        backend.told(f"{function.name}: the answer to {document} did not count, and nothing undoes it: {why}")
+        backend.told(f"{function.name}: the answer to {document} was not applied, and there is no undo function: {why}")
         return None
     try:
         await call(function.undoes, (value, job.request, job.ask), function.timeout)
     except End as end:
-        backend.told(f"{function.name}: what it did for {document} is not undone: {end}")
+        backend.told(f"{function.name}: undo failed permanently for {document}: {end}")
     except Exception as error:
         pause = timedelta(seconds=function.retry.pause_s(number, backend.draw()))
-        again = f"attempt {number}, again in {pause.total_seconds():.1f} s"
-        backend.told(f"{function.name}: what it did for {document} is not undone yet, {again}\n{traceback_of(error)}")
+        again = f"attempt {number}, retrying in {pause.total_seconds():.1f} s"
+        backend.told(f"{function.name}: undo failed for {document}, {again}\n{traceback_of(error)}")
         return pause
     return None

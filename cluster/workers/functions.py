@@ -1,4 +1,4 @@
-"""`worker`: makes a function answer what documents ask a principal.
+"""The `worker` decorator, which registers a function to answer the asks that documents send to a principal.
 
 @worker("payments@acme", retry=Backoff(first=1, most=300), within=timedelta(hours=1))
 async def charge(order: Order, ask: Ask) -> Receipt: ...
@@ -29,22 +29,27 @@ R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., Any])
 
 PAUSE_MAX_S: Constant = 3_600.0
-"""Gateways postpone a question by no longer time."""
+"""The longest delay for which a gateway postpones an ask."""
 TIMEOUT_MAX: Constant = timedelta(minutes=55)
-"""Of one attempt. A question is leased for an hour at most."""
+"""The maximum timeout of one attempt. It must be shorter than the longest lease, which is one hour."""
 REASON_CHARACTERS_MAX: Constant = 1_000
 
 
 class Final(Exception):
-    """Ends a question without an answer: there are no more attempts, and the document gets the text as `ctx.refused`."""
+    """A non-retryable error that a worker function raises to close its ask without an answer.
+
+    The document receives the error's message as `ctx.refused`.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """The question that a function works on.
+    """The metadata of the ask that a worker function is handling.
 
-    id: the same in all attempts, so it is the idempotency key for whatever must not happen twice. document: who asks.
-    deadline: when the document no longer waits. attempt: which one this is, from 1 on, as far as the cluster knows.
+    id: the ask's id. It is the same in all attempts, so use it as an idempotency key.
+    document: the address of the document that sent the ask.
+    deadline: when the ask times out.
+    attempt: the attempt number, starting at 1, as far as the cluster knows.
     """
 
     id: str
@@ -55,8 +60,12 @@ class Ask:
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """The pauses between attempts, in seconds: the first, then twice as long each time, up to `most`. Each is made shorter at
-    random, by up to half: what failed together does not come together again.
+    """A retry policy with exponential backoff and jitter.
+
+    The delay doubles after each attempt, and is randomly shortened by up to half so that retries do not synchronize.
+
+    first: the first delay, in seconds.
+    most: the maximum delay, in seconds.
     """
 
     first: float = 1.0
@@ -64,19 +73,25 @@ class Backoff:
 
     def __post_init__(self) -> None:
         if not 0 < self.first <= self.most <= PAUSE_MAX_S:
-            raise ValueError(f"pauses take more than 0 and at most {PAUSE_MAX_S:.0f} seconds, and the first is the shortest")
+            raise ValueError(f"the backoff delays must satisfy 0 < first <= most <= {PAUSE_MAX_S:.0f} seconds")
 
     def pause_s(self, attempt: int, draw: float) -> float:
-        """The pause after this attempt. draw: a random number in [0, 1)."""
+        """Return the delay in seconds after the given attempt.
+
+        draw: a random number in [0, 1).
+        """
         longest = min(self.most, self.first * 2.0 ** min(attempt - 1, 64))
         return longest * (1 - draw / 2)
 
 
 class Function(Generic[P, R]):
-    """A function that answers questions. It can still be called as what it was.
+    """A function decorated with `@worker`. It can still be called like the original function.
 
-    name: where it is, for people. principal: whom it answers for. takes: the requests that it takes. undoes: what undoes an
-    answer that did not count. The others are the arguments of `worker`.
+    name: its qualified name, for log messages.
+    principal: the principal whose asks it answers.
+    takes: the type of request that it accepts.
+    undoes: the compensating function registered with `undo`, or None.
+    retry, within, timeout: the arguments of `worker`.
     """
 
     def __init__(
@@ -98,7 +113,7 @@ class Function(Generic[P, R]):
         self.__wrapped__ = function
         parameters = _positional(function)
         if not 1 <= len(parameters) <= 2:
-            raise TypeError(f"{self.name} takes the request, and perhaps the Ask: (order: Order, ask: Ask)")
+            raise TypeError(f"{self.name} must take the request, and optionally the Ask: (order: Order, ask: Ask)")
         self.takes = RequestType(parameters[0].annotation, function, self.name)
         self._takes_ask = len(parameters) == 2
 
@@ -109,25 +124,28 @@ class Function(Generic[P, R]):
         return f"<worker {self.name} for {self.principal}>"
 
     def undo(self, function: F) -> F:
-        """Call a function with (answer, request, ask) when an answer did not count: it came late, could not be delivered, or
-        the document refused or dropped it.
+        """Register a compensating function, which is called with `(answer, request, ask)` if an answer does not take effect.
 
-        Also when there are no more attempts. Then the answer is None, and nobody knows what they have done: a request that
-        timed out may have been carried out. Like the worker, it is called until it succeeds, and perhaps more than once.
+        That happens if the answer is late, cannot be delivered, or is refused or dropped by the document. The function is also
+        called when retries are exhausted. The answer is then None and the effects of the attempts are unknown, because a
+        request that timed out may still have been executed.
+
+        The function is retried until it succeeds and may run more than once, so it must be idempotent.
         """
         if len(_positional(function)) != 3:
-            raise TypeError(f"{function.__qualname__} undoes {self.name}: it takes the answer, the request and the Ask")
+            raise TypeError(f"{function.__qualname__} undoes {self.name}, so it must take the answer, the request and the Ask")
         self.undoes = function
         return function
 
     def arguments(self, request: Any, ask: Ask) -> tuple[Any, ...]:
-        """The arguments of a call."""
+        """Return the arguments with which to call the function."""
         return (request, ask) if self._takes_ask else (request,)
 
     def pause(self, attempt: int, age: timedelta, draw: float) -> timedelta | None:
-        """How long to wait after an attempt that failed. None if the time for all attempts is over then.
+        """Return the delay after a failed attempt, or None if a retry would exceed `within`.
 
-        attempt: which one failed. age: the time since the first one began.
+        attempt: the number of the failed attempt.
+        age: the time since the first attempt began.
         """
         pause = timedelta(seconds=self.retry.pause_s(attempt, draw))
         return None if self.within is not None and age + pause >= self.within else pause
@@ -140,24 +158,27 @@ def worker(
     within: timedelta | None = None,
     timeout: timedelta = timedelta(minutes=5),
 ) -> Callable[[Callable[P, R]], Function[P, R]]:
-    """Let a function answer what documents ask this principal. `moot worker` runs it, outside of the documents.
+    """Declare a function that answers the asks that documents send to `principal`. `moot worker` runs it outside the cluster.
 
-    It gets the request as the type of its first parameter, and an Ask if it has a second one. What it returns is the answer.
-    Of several functions for a principal, the type of the request chooses one. The function may be `async` or not; then it runs
-    in a thread. It runs at least once for each question.
+    The function receives the request, converted to the type of its first parameter, and an `Ask` if it has a second parameter.
+    Its return value is the answer. If a principal has several functions, the request's type selects one. A function that is not
+    `async` runs in a thread. It runs at least once for each ask.
 
-    retry: the pauses after attempts that raise something. within: the time for all attempts; None for as long as the document
-    waits. Then, or when it raises Final, the question ends without an answer. timeout: the time for one attempt. After that an
-    `async` function is stopped. Any other function is abandoned; if it returns later, its value is delivered or undone.
+    retry: the backoff policy for attempts that raise an exception.
+    within: the time limit for all attempts, or None to retry until the ask's deadline. When it expires, or when the function
+    raises `Final`, the ask is closed without an answer.
+    timeout: the time limit for one attempt. When it expires, an `async` function is cancelled. A synchronous function is
+    abandoned; if it returns later, its value is delivered or undone.
+
     Raises InvalidName, TypeError or ValueError.
     """
     if not isinstance(principal, str):
-        raise InvalidName(f"a worker answers for a principal, such as payments@acme, not for {principal!r}")
+        raise InvalidName(f"@worker requires a principal, such as payments@acme, not {principal!r}")
     Principal.parse(principal)
     if not timedelta() < timeout <= TIMEOUT_MAX:
-        raise ValueError(f"one attempt takes at most {TIMEOUT_MAX}")
+        raise ValueError(f"timeout must be positive and at most {TIMEOUT_MAX}")
     if within is not None and within <= timedelta():
-        raise ValueError("all attempts together need some time")
+        raise ValueError("within must be positive")
 
     def made(function: Callable[P, R]) -> Function[P, R]:
         return Function(function, principal, retry, within, timeout)
@@ -166,13 +187,13 @@ def worker(
 
 
 def check(functions: Sequence[Function[..., Any]]) -> None:
-    """Raise ValueError if two functions may take the same question."""
+    """Raise ValueError if one request could match two functions."""
     for place, one in enumerate(functions):
         for other in functions[:place]:
             if one.principal == other.principal and one.takes.overlaps(other.takes):
                 raise ValueError(
-                    f"{other.name} and {one.name} both answer for {one.principal}, and a request may be of both types, "
-                    f"{other.takes.name} and {one.takes.name}: ask them with records that have different fields"
+                    f"{other.name} and {one.name} both answer for {one.principal}, and a request could match both types, "
+                    f"{other.takes.name} and {one.takes.name}: use records with different fields"
                 )
 
 
@@ -182,7 +203,7 @@ def _positional(function: Callable[..., Any]) -> list[inspect.Parameter]:
 
 
 def encoded(answer: object) -> bytes:
-    """An answer as JSON. Raises TypeError or ValueError."""
+    """Encode an answer as JSON. Raises TypeError or ValueError."""
     return msgspec.json.encode(answer, enc_hook=_plain)
 
 

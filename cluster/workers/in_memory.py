@@ -1,4 +1,4 @@
-"""What `moot dev` and simulated tests share: functions that answer documents of a node in this process."""
+"""Task backends for a node in the same process, shared by `moot dev` and simulated tests."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from cluster.workers.functions import Ask
 
 
 class AnsweringBackend(Protocol):
-    """The part of a `Desk` that answers."""
+    """A partial `TaskBackend` for an in-process node, which implements `answer` and `refuse` on top of `submitted`."""
 
     async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
-        """Send an answer as the principal `who`. Returns the error with which it ended."""
+        """Send an answer as the principal `who`. Returns the resulting error, if any."""
         ...
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
@@ -31,24 +31,24 @@ class AnsweringBackend(Protocol):
         return await self.submitted(who, ask, msgspec.json.encode({"ask": ask.id, "refused": reason}))
 
     def finish(self, ask: Ask) -> None:
-        """See TaskBackend. There are no leases in memory."""
+        """See TaskBackend. In-process backends have no leases."""
         return
 
 
 class NodeTaskBackend(AnsweringBackend, Protocol):
-    """The same, with a node that has the outcome at once."""
+    """A partial `TaskBackend` for an in-process node that executes a submitted answer synchronously."""
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
-        """See `submitted`."""
+        """The synchronous form of `submitted`."""
         ...
 
     async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
-        """See AnsweringDesk."""
+        """See AnsweringBackend."""
         return self.submit(who, ask, payload)
 
 
 def run_to_end(step: Awaitable[None], loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
-    """Wait for a step in code that is not `async`, even if such code runs around it. loop: makes the event loop for it."""
+    """Run a step from synchronous code, even inside a running event loop. loop: creates the event loop for the step."""
 
     async def taken() -> None:
         await step

@@ -1,4 +1,4 @@
-"""`Ledger`: what one worker process remembers about the asks that it is working on.
+"""`Ledger`: a worker process's in-memory record of the asks in progress.
 
 An entry exists as long as an attempt, a delivery, an `undo` or an abandoned thread uses it.
 """
@@ -13,10 +13,12 @@ from cluster.workers.functions import Ask
 
 @dataclass(slots=True)
 class Entry:
-    """One ask.
+    """The state of one ask that a worker process is handling.
 
-    users: the steps that use the entry. deliveries: the results that are being delivered; while there is one, the function does
-    not run again. closed: whether this process has closed the ask. consumed: the answer with which it did so, if any.
+    users: the reference count.
+    deliveries: the number of results being delivered. While it is nonzero, the function is not run again.
+    closed: whether this process has closed the ask.
+    consumed: the answer with which it closed the ask, if any.
     """
 
     ask: Ask
@@ -27,20 +29,24 @@ class Entry:
 
 
 class Ledger:
-    """entries: by the id of the ask. abandoned: how many threads still run after their timeout, by function name."""
+    """A reference-counted table of the asks that one worker process is handling.
+
+    entries: the entries, by ask id.
+    abandoned: the number of threads that are still running after their timeout, by function name.
+    """
 
     def __init__(self) -> None:
         self.entries: dict[str, Entry] = {}
         self.abandoned: Counter[str] = Counter()
 
     def acquire(self, ask: Ask) -> Entry:
-        """Use the entry of an ask, which is created if there is none."""
+        """Take a reference to an ask's entry, creating it if necessary."""
         entry = self.entries.setdefault(ask.id, Entry(ask))
         entry.users += 1
         return entry
 
     def release(self, ask: Ask) -> None:
-        """Undo one `acquire`."""
+        """Release a reference, and remove the entry if it was the last."""
         entry = self.entries[ask.id]
         entry.users -= 1
         if not entry.users:

@@ -1,4 +1,4 @@
-"""Finds the functions of a project that answer documents, and the spaces of its documents."""
+"""Discovers a project's worker functions and the spaces of its documents."""
 
 from __future__ import annotations
 
@@ -25,24 +25,31 @@ _OWN_NAMES: Final = frozenset(("moot", "cluster", "chaos"))
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """functions: in the order of the files. spaces: where the project's documents are, if each is in the space of its class."""
+    """The worker functions and document spaces that were found in a project.
+
+    functions: the worker functions, in file order.
+    spaces: the spaces of its documents, assuming that each class is deployed to its default space.
+    """
 
     functions: tuple[Function[..., Any], ...]
     spaces: tuple[str, ...]
 
 
 def worker_files(path: Path, *, below: bool = True) -> list[Path]:
-    """The file, or those of a folder that import `moot.workers`. below: also in the folders there. Raises OSError."""
+    """Return `path` if it is a file, or else the files in it that import `moot.workers`. Raises OSError.
+
+    below: whether to search subdirectories.
+    """
     if path.is_file():
         return [path]
     return [file for file in sorted(saved_files(path, ".py", below=below)) if _imports_workers(file.read_bytes())]
 
 
 def _imports_workers(source: bytes) -> bool:
-    """A file that Python cannot read counts by its looks, so that the import tells its author what is wrong with it."""
+    """Whether a file imports `moot.workers`. Unparsable files are matched textually, so importing them reports the error."""
     if has_workers(source):
         return True
-    if not _LOOKS_LIKE_WORKERS.search(source.replace(b"\0", b"")):  # UTF-16 has those
+    if not _LOOKS_LIKE_WORKERS.search(source.replace(b"\0", b"")):  # UTF-16 files contain null bytes
         return False
     try:
         parsed(source)
@@ -52,12 +59,14 @@ def _imports_workers(source: bytes) -> bool:
 
 
 def load(path: Path, files: Iterable[Path] | None = None) -> Project:
-    """Import the functions of a file or a folder. files: those that have some, if that is known. Raises ValueError if two of
-    them may take the same question or a file cannot be imported, and whatever the modules raise.
+    """Import the worker functions in a file or directory.
+
+    files: the files that define them, if known.
+    Raises ValueError if one request could match two functions or a file cannot be imported. Import errors propagate.
     """
     root = _root(path)
     if not (root / "__init__.py").is_file() and str(root) not in sys.path:
-        sys.path.insert(0, str(root))  # files in folders below import those at the top
+        sys.path.insert(0, str(root))  # files in subdirectories import top-level modules
     modules = [_module(file) for file in (worker_files(path) if files is None else files)]
     functions = {
         id(value): value
@@ -70,9 +79,9 @@ def load(path: Path, files: Iterable[Path] | None = None) -> Project:
 
 
 def forget(path: Path) -> None:
-    """Forget the modules of a project, so that `load` reads them anew."""
+    """Unload a project's modules, so that `load` imports them again."""
     root = _root(path)
-    # A loop over the original may meet the garbage collector, which unloads old code.
+    # Iterate over a copy, because garbage collection may unload old bundles during the loop.
     for name, module in sys.modules.copy().items():
         if _is_below(module, root) and name.partition(".")[0] not in _OWN_NAMES and "site-packages" not in str(module.__file__):
             del sys.modules[name]
@@ -80,13 +89,13 @@ def forget(path: Path) -> None:
 
 
 def _root(path: Path) -> Path:
-    """The folder, or that of a file. A file that is a link belongs where the link is: Kubernetes mounts files so."""
+    """Return the directory, or a file's parent. A symlinked file is not followed, because Kubernetes mounts files as links."""
     return (path if path.is_dir() else path.parent).resolve()
 
 
 def _module(file: Path) -> ModuleType:
-    """Import a file by the name that it has for the modules around it. Raises ValueError if it has none."""
-    if b"\0" in file.read_bytes():  # Python would not name the file
+    """Import a file under the name by which its neighbors import it. Raises ValueError if it has no such name."""
+    if b"\0" in file.read_bytes():  # Python's own error would not name the file
         raise ValueError(f"{file} is in UTF-16 or has null bytes, which Python cannot import: save it as UTF-8")
     parts = [] if file.name == "__init__.py" else [file.stem]
     folder = _root(file)
@@ -100,7 +109,7 @@ def _module(file: Path) -> ModuleType:
     module = import_module(".".join(parts))
     origin = getattr(module, "__file__", None)
     if origin is None or not file.samefile(origin):
-        raise ValueError(f"{file} has the name of another module, {origin or module.__name__}: rename it")
+        raise ValueError(f"{file} has the same name as another module, {origin or module.__name__}: rename it")
     return module
 
 
@@ -110,7 +119,7 @@ def _is_below(module: ModuleType, root: Path) -> bool:
 
 
 def _spaces(root: Path) -> Iterator[str]:
-    """The spaces of the document classes that were imported from a folder."""
+    """Yield the spaces of the document classes that were imported from a directory."""
     found: dict[str, None] = {}
     for module in [module for module in sys.modules.copy().values() if _is_below(module, root)]:
         for value in list(vars(module).values()):

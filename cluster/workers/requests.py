@@ -1,7 +1,7 @@
-"""`RequestType`: which requests a function takes. A request has no name on the wire, only its fields.
+"""`RequestType`, which matches requests to worker functions. A request has no type name on the wire, only its fields.
 
-A record is sent whole. So two types are told apart by their fields, or by the types of these. A request that lacks a field with
-a default is taken too: the document may have older code than the worker.
+A record is sent with all its fields, so types are distinguished by their field names and field types. A request may omit a
+field that has a default, because the document may run older code than the worker.
 """
 
 from __future__ import annotations
@@ -16,9 +16,11 @@ from cluster.errors import ClusterError
 
 
 class RequestType:
-    """The requests that the first parameter of a function takes. Without an annotation, or as Any, it takes all, as JSON.
+    """The type of request that a worker function accepts, taken from the annotation of its first parameter.
 
-    name: of the type. Raises TypeError for a type that documents cannot send.
+    Without an annotation, or with Any, it accepts every request as plain JSON. The constructor raises TypeError for a type that
+    documents cannot send.
+    name: the type's name.
     """
 
     def __init__(self, annotation: Any, function: Callable[..., Any], name: str) -> None:
@@ -37,29 +39,29 @@ class RequestType:
         self._schema = self._type.json_schema(self._definitions)
 
     def read(self, request: Any) -> Any:
-        """The request as this type. Raises TypeError or ValueError if it is none."""
+        """Convert a request to this type. Raises TypeError or ValueError if it does not match."""
         if self._type is None:
             return request
         kinds = {each.get("type") for each in _alternatives(self._schema, self._definitions)}
-        if isinstance(request, str) and not kinds & {"string", None}:  # whole numbers may be text
-            raise TypeError(f"{self.name} is no text")
+        if isinstance(request, str) and not kinds & {"string", None}:  # `from_json` would accept a numeric string as an integer
+            raise TypeError(f"expected {self.name}, got a string")
         try:
             return self._type.from_json(request)
         except ClusterError as error:
             raise ValueError(error.message) from None
 
     def lacks(self, request: Any) -> int:
-        """How many fields a request lacks that this type has."""
+        """The number of this type's fields that a request omits."""
         (first, *_) = _alternatives(self._schema, self._definitions)
         return len(first.get("properties", {})) - len(request) if isinstance(request, dict) and "properties" in first else 0
 
     def overlaps(self, other: RequestType) -> bool:
-        """Whether a request may be of both types."""
+        """Whether a request could match both types."""
         return _overlap(self._schema, self._definitions, other._schema, other._definitions, frozenset())
 
 
 def _alternatives(schema: Schema, definitions: dict[str, Schema]) -> list[Schema]:
-    """The schemas of which one holds. Large whole numbers are text on the wire; that is left out here."""
+    """Flatten a schema into its alternatives, ignoring the string encoding of large integers."""
     if "$ref" in schema:
         return _alternatives(definitions[schema["$ref"].rpartition("/")[2]], definitions)
     several: Iterable[Schema] = schema.get("anyOf", ())
@@ -82,7 +84,7 @@ def _overlap(
 def _both(
     left: Schema, its: dict[str, Schema], right: Schema, others: dict[str, Schema], seen: frozenset[tuple[int, int]]
 ) -> bool:
-    """Whether a value may fit two schemas without alternatives."""
+    """Whether a value could match both schemas, neither of which has alternatives."""
     kinds = {str(each.get("type")).replace("integer", "number") for each in (left, right)} - {"None"}
     if len(kinds) > 1:
         return False

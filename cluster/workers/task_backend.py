@@ -1,6 +1,6 @@
 """`TaskBackend`: the interface between a worker's logic and its source of asks, time and randomness.
 
-The same logic runs beside a cluster, in `moot dev`, and in tests with simulated time.
+It lets the same logic run against a cluster, in `moot dev`, and in tests with simulated time.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ Step = Callable[[], Awaitable[None]]
 
 
 class TaskBackend(Protocol):
-    """The source of asks and the destination of answers. ledger: the asks that this desk is working on."""
+    """The interface through which a worker completes or releases asks, schedules work and reads the time.
+
+    ledger: the asks in progress.
+    """
 
     ledger: Ledger
 
     def now(self) -> datetime:
-        """The clock for the deadlines of asks."""
+        """The current time, for comparison with the deadlines of asks."""
         ...
 
     def draw(self) -> float:
@@ -31,19 +34,19 @@ class TaskBackend(Protocol):
         ...
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
-        """Send an answer as the principal `who`, and return the error with which it ended.
+        """Send an answer as the principal `who`, and return the resulting error, if any.
 
         since: the earliest time at which another worker may have sent the same answer.
-        The error is OutcomeUnknown only if the document can no longer tell whether it took the answer.
+        The error is OutcomeUnknown only if the document can no longer determine whether it consumed the answer.
         """
         ...
 
     async def refuse(self, who: str, ask: Ask, reason: str) -> ClusterError | None:
-        """End an ask without an answer. The result is as for `answer`."""
+        """Close an ask without an answer. The result is as for `answer`."""
         ...
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
-        """Release an ask that is still open, so that it is handed out again after this time."""
+        """Release an ask that is still open, so that it is dispatched again after this delay."""
         ...
 
     def finish(self, ask: Ask) -> None:
@@ -51,11 +54,11 @@ class TaskBackend(Protocol):
         ...
 
     def later(self, after: timedelta, step: Step) -> None:
-        """Run a step after this time. It occupies no slot until then."""
+        """Run a step after this delay. It occupies no concurrency slot until then."""
         ...
 
     def when_done(self, thread: Future[Any], step: Step) -> None:
-        """Run a step when a thread has finished, which may be never. It occupies no slot until then."""
+        """Run a step when a thread finishes, which may never happen. It occupies no concurrency slot until then."""
         ...
 
     def told(self, text: str) -> None:

@@ -1,7 +1,7 @@
-"""Serves undo asks: a document sends back an answer that it has accepted and then dropped. See `runtime.UNDO_PREFIX`.
+"""Handles undo asks, in which a document returns an answer that it accepted and then dropped. See `runtime.UNDO_PREFIX`.
 
-Invariant: the function itself never runs for an undo ask. The ask stays open until `undo` has succeeded, so the work survives
-this process.
+Invariant: the worker function itself never runs for an undo ask. The ask stays open until `undo` has succeeded, so the work
+survives a crash of this process.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from cluster.workers.requests import RequestType
 
 
 async def undo_dropped(job: Job, value: Any) -> None:
-    """Make one attempt to undo a dropped answer, and close the undo ask if no other is needed. value: as JSON."""
+    """Make one attempt to undo a dropped answer, and close the undo ask unless a retry is needed. value: the answer as JSON."""
     ask, backend = job.ask, job.backend
     original = replace(job, ask=replace(ask, id=ask.id.removeprefix(UNDO_PREFIX)))
-    pause = await try_undo(original, _typed(job.function, value), "a flow has dropped it", ask.attempt)
+    pause = await try_undo(original, _typed(job.function, value), "a flow dropped it", ask.attempt)
     if pause is not None:
         backend.give_back(ask, pause)
     elif verdict_of(await backend.answer(job.function.principal, ask, b"null", backend.now())) in (
@@ -38,7 +38,7 @@ async def undo_dropped(job: Job, value: Any) -> None:
 
 
 def _typed(function: Function[..., Any], value: Any) -> Any:
-    """An answer as the function's return type, or else as the type that `undo` takes. Plain JSON if it fits neither."""
+    """Convert an answer to the function's return type, or else to `undo`'s parameter type. Falls back to plain JSON."""
     for owner in filter(None, (function.function, function.undoes)):
         try:
             name = "return" if owner is function.function else next(iter(inspect.signature(owner).parameters))
@@ -47,6 +47,6 @@ def _typed(function: Function[..., Any], value: Any) -> Any:
             continue
         with suppress(TypeError, ValueError):
             return RequestType(annotation, owner, function.name).read(value)
-        with suppress(TypeError, ValueError):  # a class that documents do not know, such as a mutable dataclass
+        with suppress(TypeError, ValueError):  # for classes that documents do not support, such as mutable dataclasses
             return msgspec.convert(value, annotation, strict=False)
     return value

@@ -148,7 +148,7 @@ async def test_a_hung_function_frees_its_slot_and_its_late_value_is_undone_unles
     go_on.set()
     await cluster.working.stop(60)
     assert cluster.events == ["answer true", "undo r17"][: 1 + undone]
-    assert any('took "r17" for question 7' in text for text in cluster.told) != undone
+    assert any('accepted "r17" for ask 7' in text for text in cluster.told) != undone
 
 
 async def test_a_function_with_too_many_hung_threads_gets_no_more(monkeypatch):
@@ -158,7 +158,7 @@ async def test_a_function_with_too_many_hung_threads_gets_no_more(monkeypatch):
     for ask in "789":
         cluster.hand_out(ask)
     await cluster.until(lambda: len(cluster.released) == 3)
-    assert "2 earlier calls still hang" in cluster.told[2]
+    assert "2 earlier calls" in cluster.told[2]
     go_on.set()
     await cluster.working.stop(60)
     assert cluster.events == ['answer "r17"'] * 2

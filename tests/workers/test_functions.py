@@ -99,15 +99,15 @@ def test_mistakes_are_told_at_once() -> None:
         worker(len)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="at most 0:55:00"):
         worker("a@b", timeout=timedelta(hours=1))
-    with pytest.raises(ValueError, match="need some time"):
+    with pytest.raises(ValueError, match="within must be positive"):
         worker("a@b", within=timedelta())
-    with pytest.raises(ValueError, match="the first is the shortest"):
+    with pytest.raises(ValueError, match="first <= most"):
         Backoff(first=5, most=1)
-    with pytest.raises(TypeError, match="takes the request, and perhaps the Ask"):
+    with pytest.raises(TypeError, match="must take the request"):
         worker("a@b")(lambda: None)
     with pytest.raises(TypeError, match="set cannot be stored"):
         taking(set)
-    with pytest.raises(TypeError, match="it takes the answer, the request and the Ask"):
+    with pytest.raises(TypeError, match="must take the answer, the request and the Ask"):
         taking(Old).undo(lambda answer: None)
 
 
@@ -132,4 +132,4 @@ async def test_a_clock_that_is_ahead_is_named_as_the_reason_for_giving_up() -> N
         refuse=AsyncMock(return_value=None), ledger=Ledger(), now=lambda: deadline + timedelta(minutes=1), draw=lambda: 0.5
     )
     await attempt([charge], Question(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), backend)
-    assert "had ended 60 s before. Is the clock of this machine ahead?" in backend.told.call_args.args[0]
+    assert "expired 60 s earlier by the local clock" in backend.told.call_args.args[0]

@@ -33,7 +33,7 @@ def names(path: Path) -> list[str]:
 @pytest.mark.parametrize(
     ("name", "content", "told"),
     [
-        ("queue.py", TILL.encode(), r"queue\.py has the name of another module"),
+        ("queue.py", TILL.encode(), r"queue\.py has the same name as another module"),
         ("till.sync-conflict.py", TILL.encode(), r"sync-conflict\.py cannot be imported"),
         ("till.py", TILL.encode("utf-16"), r"till\.py is in UTF-16"),
         ("till.py", TILL.replace("paid", "gebührenfrei").encode("cp1252"), r"(?i)utf-8.*till\.py"),
@@ -51,7 +51,7 @@ def test_of_two_files_with_one_name_none_is_passed_over(root: Path) -> None:
     for folder in ("mail", "money"):
         (root / folder).mkdir()
         (root / folder / "jobs.py").write_text(TILL.replace("payments", folder))
-    with pytest.raises(ValueError, match=r"money/jobs\.py has the name of another module, .*mail/jobs\.py"):
+    with pytest.raises(ValueError, match=r"money/jobs\.py has the same name as another module, .*mail/jobs\.py"):
         load(root)
 
 

@@ -271,4 +271,4 @@ def test_a_wrong_answer_and_a_request_of_no_type_are_told(capsys: pytest.Capture
     shop.visitor("ann@acme").buy(cents=5)
     assert "could not be delivered: invalid answer for paid" in capsys.readouterr().out
     shop.visitor("ann@acme").send_off()
-    assert "no function takes what shop/document asks: {'to': 'ann@acme'}" in capsys.readouterr().out
+    assert "no worker function accepts the request from shop/document: {'to': 'ann@acme'}" in capsys.readouterr().out

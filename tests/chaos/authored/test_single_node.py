@@ -140,7 +140,7 @@ def test_who_closes_the_window_and_meant_a_message_is_told_so() -> None:
         async def go(self, me: Actor) -> None:
             await me.leave()
 
-    assert 'await me.send("leave", {...}) sends the message' in broken(Leaving)
+    assert 'await me.send("leave", {...})' in broken(Leaving)
 
 
 def test_a_message_that_the_document_does_not_have_is_a_mistake_of_the_rule() -> None:
@@ -343,7 +343,7 @@ def test_a_worker_knows_the_question_and_may_say_that_there_is_no_answer(
 
 
 def test_a_function_is_marked_as_one_thing() -> None:
-    with pytest.raises(TypeError, match="a function is @answers or @invariant, not both"):
+    with pytest.raises(TypeError, match="both @answers and @invariant"):
         invariant(answers("payments@acme")(lambda self, request: None))
 
 
@@ -392,7 +392,7 @@ def test_a_misspelt_setting_is_refused_and_other_values_are_not() -> None:
         async def bid(self, me: Actor) -> None:
             await me.bid(cents=1)
 
-    with pytest.raises(TypeError, match=r"Misspelt\.actor means nothing, .* A test has actors, key, .*, workers$"):
+    with pytest.raises(TypeError, match=r"Misspelt\.actor is not a setting, .* are actors, key, .*, workers$"):
         read_declaration(Misspelt)
     assert run(Limited) is None
     assert read_declaration(Sale).create["minutes"] == 10
@@ -412,7 +412,7 @@ def test_what_is_no_chaos_test_is_refused_by_its_cause() -> None:
 
     with pytest.raises(TypeError, match=r"class Nameless\(Chaos\[YourDocument\]\)"):
         read_declaration(Nameless)
-    with pytest.raises(TypeError, match="Idle has no @rule"):
+    with pytest.raises(TypeError, match="Idle must have at least one @rule"):
         read_declaration(Idle)
     with pytest.raises(TypeError, match="derive a class from"):
         read_declaration(Cards)  # type: ignore[arg-type]
@@ -420,9 +420,9 @@ def test_what_is_no_chaos_test_is_refused_by_its_cause() -> None:
         read_declaration(Crowd)
     with pytest.raises(TypeError, match="async def _sit"):
         rule(_sit)
-    with pytest.raises(ValueError, match="above 0"):
+    with pytest.raises(ValueError, match="must be positive"):
         rule(weight=0)
-    with pytest.raises(TypeError, match="does not wait"):
+    with pytest.raises(TypeError, match="ordinary function"):
         shown(Table.sit)
 
 

@@ -182,9 +182,9 @@ def test_one_principal_is_answered_for_once() -> None:
     class Plain(Sale):
         workers = (len,)
 
-    with pytest.raises(TypeError, match=r"charge answers for payments@acme, and so does @answers: leave one out"):
+    with pytest.raises(TypeError, match=r"charge answers for payments@acme, and so does @answers"):
         read_declaration(Twice)
-    with pytest.raises(TypeError, match=r"Plain\.workers are functions with @worker, not <built-in function len>"):
+    with pytest.raises(TypeError, match=r"Plain\.workers must be functions with @worker, not <built-in function len>"):
         read_declaration(Plain)
 
 
