@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from chaos.sim.workload import Work
 
 SPACES: Final = ("remains", "remains_of_tables", "remains_of_programs")
-TRAPS: Final = ("unreachable", "it asked for the time")
+TRAPS: Final = ("unreachable", "accessed the clock")
 """How their functions `fail` end."""
 _TEXT: Final = Path(documents.__file__).with_name("remains.wat")
 _CHANGES_TABLE: Final = ("(nop)", "(table.set (i32.const 0) (ref.func $two))")

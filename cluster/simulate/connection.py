@@ -1,6 +1,6 @@
-"""A visitor's connection: the client's half of the session protocol, with a stream to the simulated node.
+"""A visitor's connection: the client side of the session protocol, with a stream to the simulated node.
 
-Invariant: after a dropped connection the same code runs as in a client library: it numbers, repeats and resumes.
+Invariant: sequence numbers, retries and resumption after a dropped connection use the same code as the client library.
 """
 
 from __future__ import annotations
@@ -42,12 +42,14 @@ Arguments = Mapping[str, Mapping[str, Any]]
 
 
 class Screen:
-    """The document as one visitor sees it, built from whole views and patches.
+    """A visitor's live view of a simulated document, as returned by `Visitor.watch`.
 
-    view: the present view. position: the document's position in it.
-    patches: everything received, oldest first. A whole view counts as None. received: the same as bytes.
-    events: what handlers emitted for this visitor while the screen was open.
-    ended: why the screen was closed by the document, if it was: the gate closed, or the document was deleted.
+    view: the current view.
+    position: the document's position in that view.
+    patches: the patches received, oldest first, with None for each full view.
+    received: the raw bytes of each patch or full view.
+    events: the events that this visitor received while the screen was open.
+    ended: the error that ended the watch, such as a denial by the gate or the document's deletion. None while it is open.
     """
 
     def __init__(self, close: Callable[[], None], ask: Callable[[bytes, int], None], present: Callable[[bytes], None]) -> None:
@@ -64,7 +66,7 @@ class Screen:
         self.close = close
 
     def take(self, delta: Delta) -> None:
-        """Called by the connection: a delta has arrived."""
+        """Apply a delta. The connection calls this."""
         self.received.append(delta.body)
         body = msgspec.json.decode(delta.body)
         self.view = body if delta.reset else apply_patch(self.view, body)
@@ -73,7 +75,7 @@ class Screen:
         self.events += events_of(delta)
 
     def show(self, arguments: Arguments) -> None:
-        """Replace all arguments of views and windows. Raises InvalidArguments. The screen stays unchanged then."""
+        """Replace all arguments of views and windows. Raises InvalidArguments, in which case the screen is unchanged."""
         self._version += 1
         self._ask(msgspec.json.encode(arguments), self._version)
         refused, self._refused = self._refused, None
@@ -81,9 +83,10 @@ class Screen:
             raise refused
 
     def present(self, value: dict[str, Any] | None) -> None:
-        """Show a value to the other visitors while this screen is open. None removes it. Raises InvalidPayload.
+        """Publish a presence value to the other visitors while this screen is open, or remove it with None.
 
-        At most 30 values in a second of simulated time are sent. Of more, the last one is sent once time has passed.
+        At most 30 values are sent per second of simulated time. Beyond that, only the latest value is sent, once time has
+        advanced. Raises InvalidPayload.
         """
         self._present(b"" if value is None else msgspec.json.encode(value))
         refused, self._refused = self._refused, None
@@ -91,12 +94,15 @@ class Screen:
             raise refused
 
     def refuse(self, error: Exception) -> None:
-        """Called by the connection: the last request was refused."""
+        """Record that the last request was rejected. The connection calls this."""
         self._refused = error
 
 
 class Connection:
-    """A visitor's session and its stream. failed: makes the exception for a failure that ends a screen."""
+    """A simulated client's session and its stream to the node.
+
+    failed: converts a failure that ends a watch to an exception.
+    """
 
     def __init__(self, node: SimulatedNode, space: str, key: str, who: str, failed: Callable[[Failure], Exception]) -> None:
         self._node = node
@@ -118,31 +124,31 @@ class Connection:
 
     @property
     def wake_at_ms(self) -> float | None:
-        """When the session has something to do without new input. None without a stream: there is nothing to do then."""
+        """The time of the session's next timer. None if there is no timer or no stream."""
         return self._machine.wake_at_ms if self._stream else None
 
     def drop(self) -> None:
-        """Break the stream."""
+        """Close the stream, as if the network had failed."""
         if self._stream:
             self._node.close_stream(self._stream)
             self._stream = 0
             self._step(Disconnected())
 
     def connect(self) -> None:
-        """Open a stream, unless there is one."""
+        """Open a stream, unless one is open."""
         if not self._stream:
             self._stream = self._node.open_stream(lambda events: self._step(Received(events)))
             self._session = self._machine.session
             self._step(Connected(StreamLimits(), self._machine.session))
 
     def submit(self, kind: Kind, channel: str, payload: bytes) -> int:
-        """Send an operation. Returns the ticket for its answer."""
+        """Send an operation, and return the ticket for its reply."""
         self._tickets += 1
         self._step(Submitted([Intent(self._tickets, kind, self._space, self._key, channel, payload)]))
         return self._tickets
 
     def reply(self, ticket: int) -> Reply | None:
-        """Take the answer to a ticket. None if there is none yet."""
+        """Remove and return the reply for a ticket, or None if it has not arrived."""
         return self._replies.pop(ticket, None)
 
     def watch(self, arguments: bytes = b"") -> Screen:
@@ -159,15 +165,16 @@ class Connection:
         return screen
 
     def look(self) -> None:
-        """Do what is due now."""
+        """Fire the session's timer if it is due."""
         wake_ms = self.wake_at_ms
         if wake_ms is not None and wake_ms <= self._node.now_ms:
             self._step(TimeReached())
             self._node.run()
 
     def _present(self, watch: int, value: bytes) -> None:
-        """Show a value. One that does not fit is refused here: of values that come fast, a node says nothing. As there, it
-        takes the last one with it.
+        """Publish a presence value. It is validated here, because a node does not report errors for rate-limited values.
+
+        As on a node, an invalid value also removes the previous one.
         """
         instance = self._node.document(DocumentId(self._space, self._key)).instance
         try:

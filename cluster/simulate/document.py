@@ -1,9 +1,9 @@
-"""The tools of a test: a document under simulated time, its visitors, and what they see.
+"""The test API: a document that runs on simulated time, and the visitors that use it.
 
-Views, answers and refusals are those of a real client, decoded from JSON. Refusals are raised as the author's own classes. A
-visitor's call waits for its answer in simulated time, so a test is plain synchronous code.
+Views, results and refusals are decoded from JSON, as in a real client. Refusals are raised as the document's own exception
+classes. A visitor's call waits for its result in simulated time, so a test is plain synchronous code.
 
-Invariant: everything depends on the arguments and the calls only, so a test that fails will fail again.
+Invariant: a simulation depends only on its arguments and the calls made to it, so every test failure is reproducible.
 """
 
 from __future__ import annotations
@@ -68,15 +68,15 @@ from cluster.storage.files import part_count
 from cluster.workers.functions import Function
 
 SPACE: Final = "simulated"
-"""Where documents are whose class has a name that cannot be that of a space."""
+"""The space for document classes whose name is not a valid space name."""
 KEY: Final = "document"
 NOON: Final = datetime(2030, 1, 1, 12, tzinfo=UTC)
 AUTHORS_PACKAGES: Final = ("moot", "cluster")
-"""What every author imports from. It is never part of a bundle."""
+"""The packages from which documents import Moot's API. They are never part of a bundle."""
 CREATOR: Final = "creator@test"
 OPERATOR: Final = "operator@test"
 LIVING: Final[weakref.WeakSet[Simulation]] = weakref.WeakSet()
-"""The simulations of this process that are still in use. The report of a failing test shows them."""
+"""The live simulations in this process, which are shown in the report of a failed test."""
 _NUMBERS: Final = itertools.count()
 
 
@@ -91,11 +91,14 @@ def simulate(
     history: Path | str | None = None,
     parameters: dict[str, Any] | None = None,
 ) -> Simulation:
-    """Start a cluster of one node with one document of `cls`, created by `by`. See `Document.simulate`.
+    """Start a simulated single-node cluster with one document of class `cls`, created by `by`. See `Document.simulate`.
 
-    parameters: of the constructor. history: a file of `moot doc log --export` or `moot doc fork`. The document then continues
-    from its end and is not created. Raises InvalidBundle with every reason why the class cannot be deployed, what the
-    constructor raises, or InvalidRequest for a history that cannot be read. Nothing is left over then.
+    parameters: the arguments of the document's constructor.
+    history: a file written by `moot doc log --export` or `moot doc fork`. If given, the document resumes from the end of that
+    history instead of being created.
+
+    Raises InvalidBundle with all the reasons why the class cannot be deployed, InvalidRequest for an unreadable history, or the
+    constructor's error. A failure leaves nothing to clean up.
     """
     past = read_export(Path(history)) if history is not None else None
     if key is None:
@@ -107,12 +110,15 @@ def simulate(
 
 
 class Simulation:
-    """One document in a cluster of one node.
+    """A test's handle to one document in a simulated single-node cluster.
 
-    space, key: the document's. seed: of all randomness. number: increases with every simulation of the process.
-    errors: the author's frames of every handler that failed, oldest first.
-    messages: those of all versions that were deployed here, each with its parameters. A document may keep an earlier one.
-    answering: answers what the document asks; None if only the test does.
+    space, key: the document's address.
+    seed: the seed of all randomness.
+    number: a sequence number among the simulations in this process.
+    errors: the traceback of every failed handler, limited to document code, oldest first.
+    messages: the parameters of each message in any version deployed so far, because a document may still run an earlier
+    version.
+    answering: the workers that answer the document's asks, or None if only the test does.
     """
 
     def __init__(
@@ -133,9 +139,9 @@ class Simulation:
         began = (None if past is None else ended(past)) or now or NOON
         self._node = SimulatedNode(seed, _milliseconds(began), settings) if beside is None else beside.node
         self._together: list[Simulation] = [] if beside is None else beside._together
-        """All simulations of this cluster."""
+        """All simulations that share this cluster."""
         self._together.append(self)
-        LIVING.add(self)  # now it can be shown, whatever fails below
+        LIVING.add(self)  # registered early, so that it is reported even if the rest fails
         self._visitors: dict[str, Visitor] = {}
         self.answering: Answering | None = None
         self._program: DocumentProgram | None = None
@@ -145,13 +151,13 @@ class Simulation:
             self._restore(past, bundle_of(cls)[1])
         self.deploy(cls)
         if past is not None:
-            self._node.restart()  # a new leader finds out what the document waits for
+            self._node.restart()  # a new leader scans for the document's pending work
             self._node.now_ms = max(self._node.now_ms, _milliseconds(now or began))
 
     def _restore(self, exported: dict[str, Any], root: Path) -> None:
-        """Restore the document at the end of a history: its state, position and code.
+        """Restore the document's state, position and code from the end of a history.
 
-        root: the folder of the author's files, see `bundle.origins`.
+        root: the directory of the source files (see `bundle.origins`).
         """
         live = end(exported)
         live.id = self.document
@@ -163,11 +169,12 @@ class Simulation:
             self._node.deploy(self.space, code)
 
     def deploy(self, cls: type[Document], *, force: bool = False) -> None:
-        """Deploy new code to the space. A document takes it up when it is next used. Raises InvalidBundle if the code cannot
-        follow the present one, for example because fields changed and the version did not rise, or a hook is missing. Nothing
-        is changed then.
+        """Deploy new code to the space. Each document is upgraded when it is next used.
 
-        force: deploy it even if messages for the earlier version would be refused.
+        force: deploy even if the new code would reject messages from clients of the previous version.
+
+        Raises InvalidBundle, and changes nothing, if the code is not a valid successor of the current code. For example, fields
+        may have changed without a new version number, or an upgrade hook may be missing.
         """
         bundle, root = bundle_of(cls)
         if self._program is not None:
@@ -195,7 +202,7 @@ class Simulation:
             self.messages[name] = ", ".join(f"{parameter.name}=..." for parameter in channel.parameters)
         self._refusals = refusals_of(self._program, cls.__module__)
 
-    # other documents
+    # Other documents
 
     @property
     def document(self) -> DocumentId:
@@ -203,8 +210,10 @@ class Simulation:
         return DocumentId(self.space, self.key)
 
     def beside(self, cls: type[Document], *, by: str | None = CREATOR, key: str = KEY, **parameters: Any) -> Simulation:
-        """Create another document in the same cluster, for documents that link to each other or send each other something. It
-        is in the space of its class. Time passes for both. See `simulate` for what it takes and raises.
+        """Create another document in the same cluster, to test links and messages between documents.
+
+        It is placed in the space of its class and shares this simulation's clock. The arguments and errors are as for
+        `simulate`.
         """
         other = Simulation(cls, key, self.now, self.seed, self._settings, beside=self)
         if by is not None:
@@ -212,17 +221,20 @@ class Simulation:
         return other
 
     def part(self, other: Simulation) -> None:
-        """Let nothing pass between this document and another one of its cluster, until `join`. Both go on."""
+        """Simulate a network partition between this document and `other` until `join` is called. Both keep running."""
         self._node.partition.part(self.document, other.document)
 
     def join(self) -> None:
-        """Let everything pass between this document and all others again. Messages that waited arrive."""
+        """Heal all partitions that involve this document, and deliver the delayed messages."""
         self._node.join(self.document)
         self.settle()
 
     def aggregate(self, aggregate: type[Aggregate] | str, *, by: str = CREATOR) -> Counted:
-        """The result of an aggregate, or of the one of that name, over all documents in the space of this one. by: who asks.
-        Raises PermissionDenied if its gate does not admit them.
+        """Query an aggregate, given as a class or by name, over all documents in this document's space.
+
+        by: the querying principal.
+
+        Raises PermissionDenied if the aggregate's gate denies access.
         """
         return self._node.query(self.space, aggregate if isinstance(aggregate, str) else aggregate.__name__, by)
 
@@ -238,13 +250,18 @@ class Simulation:
         after: str = "",
         by: str = CREATOR,
     ) -> Found:
-        """A page of an index over all documents in the space of this one: `find("Market.listed", {"closed": False})`. See
-        `Client.find`. by: who asks.
+        """Query one page of an index over this document's space: `find("Market.listed", {"closed": False})`. See `Client.find`.
+
+        by: the querying principal.
         """
         return self._node.find(self.space, index, Question(dict(where or {}), start, stop, limit, reverse, after), by)
 
     def feed(self, aggregate: type[Aggregate] | str, *, after: str = "", by: str = CREATOR) -> list[FeedChange]:
-        """What a feed of an aggregate has now. after: that of a change, to continue there. See `Client.feed`. by: who asks."""
+        """Return the changes that are currently available in an aggregate's feed. See `Client.feed`.
+
+        after: the `after` token of the change to resume from.
+        by: the querying principal.
+        """
         changes, more = [], True
         while more:
             page = self._node.feed(self.space, aggregate if isinstance(aggregate, str) else aggregate.__name__, after, by)
@@ -255,20 +272,22 @@ class Simulation:
         return changes
 
     def _create(self, by: str, parameters: dict[str, Any], taken: tuple[str, ...]) -> None:
-        """Create the document. taken: arguments that never reach the constructor. Raises TypeError if it needs one of them."""
+        """Create the document. taken: argument names that the simulation reserves. Raises TypeError if the constructor needs
+        one.
+        """
         construct = self._program.declaration.construct if self._program is not None else None
         for parameter in construct.parameters if construct is not None else ():
             if parameter.required and parameter.name in taken:
                 raise TypeError(
-                    f"{parameter.name}= is an argument of the simulation, and the constructor needs one of that name: simulate "
+                    f"{parameter.name}= is an argument of the simulation, but the constructor also requires it: simulate "
                     f'with by=None, and then call .visitor("{by}").create({parameter.name}=...)'
                 )
         Visitor.create(self.visitor(by), **parameters)
 
-    # visitors
+    # Visitors
 
     def visitor(self, who: str | Principal) -> Visitor:
-        """A principal with a connection of its own. The same name gives the same visitor."""
+        """Return the simulated client for a principal. The same principal always yields the same visitor."""
         name = str(who)
         found = self._visitors.get(name)
         if found is None:
@@ -277,25 +296,26 @@ class Simulation:
         return found
 
     def workers(self, *functions: Function[..., Any]) -> None:
-        """From now on, let functions with @worker answer what this document asks. Attempts that fail are repeated as time
-        passes. Raises ValueError if two of them may take the same question.
+        """Run these `@worker` functions to answer the document's asks from now on.
+
+        Failed attempts are retried as simulated time advances. Raises ValueError if one request could match two functions.
         """
         self.answering = SimulatedWorkers(self, functions, self.seed)
         self.settle()
 
-    # time
+    # Time
 
     @property
     def now(self) -> datetime:
-        """The simulated time."""
+        """The current simulated time."""
         return EPOCH + timedelta(milliseconds=self._node.now_ms)
 
     def advance(self, by: timedelta) -> None:
-        """Let time pass. Everything that becomes due happens at its time, in order."""
+        """Advance simulated time by a duration. Alarms and timeouts fire in order, each at its scheduled time."""
         self.advance_to(self.now + by)
 
     def advance_to(self, until: datetime) -> None:
-        """Let time pass until a moment. A moment in the past changes nothing."""
+        """Advance simulated time to `until`. A time in the past has no effect."""
         until_ms = _milliseconds(until)
         while self._node.now_ms < until_ms:
             due = [_milliseconds(each.answering.due or EPOCH) for each in self._together if each.answering is not None]
@@ -303,7 +323,7 @@ class Simulation:
             self.settle()
 
     def settle(self) -> None:
-        """Do everything that needs no time. Tests rarely need this, because every call of a visitor does it."""
+        """Run all pending work without advancing time. Tests rarely need this, because every visitor call does it."""
         while True:
             self._node.run()
             for simulation in self._together:
@@ -313,11 +333,11 @@ class Simulation:
             if True not in busy:
                 return
 
-    # what happened
+    # Inspection
 
     @property
     def state(self) -> dict[str, Any]:
-        """All fields as JSON, private ones too. Raises UnknownDocument if there is no document."""
+        """All fields in JSON form, including private ones. Raises UnknownDocument if the document does not exist."""
         return {name: value for name, value in self._instance().state().items() if name.isidentifier()}
 
     def _instance(self) -> DocumentInstance:
@@ -332,17 +352,19 @@ class Simulation:
 
     @property
     def own_errors(self) -> list[str]:
-        """Those of this document. The first simulation of a cluster also has those of documents without a simulation."""
+        """The entries of `errors` for this document. A cluster's first simulation also reports documents that have no
+        simulation.
+        """
         others = {each.document for each in self._together} - {self.document}
         shown = {self.document} if self is not self._together[0] else {each.document for each in self._node.failures} - others
         return [failure.traceback for failure in self._node.failures if failure.document in shown]
 
     def traceback(self, error_id: str) -> str:
-        """The author's frames of the newest failure with this id. Empty if there is none."""
+        """Return the traceback of the latest failure with this error id, or an empty string."""
         return next((each.traceback for each in reversed(self._node.failures) if each.error_id == error_id), "")
 
     def restart(self) -> None:
-        """Kill the node and start it again from its disk. Connections drop and come back on their own."""
+        """Crash the node and restart it from its simulated disk. Connected visitors reconnect automatically."""
         visitors = [visitor for simulation in self._together for visitor in simulation._visitors.values()]
         connected = [visitor for visitor in visitors if visitor._connection.connected]
         for visitor in connected:
@@ -360,10 +382,12 @@ class Simulation:
         expect: Position | None = None,
         thaw: bool = False,
     ) -> Position:
-        """Change the state by hand, as `moot doc repair` does. Returns the new position. Raises InvalidPatch if the patch does
-        not fit the state or the class, PositionMoved if the document is not at `expect`, and TooLarge. Nothing is changed then.
+        """Apply a JSON Patch to the state, as `moot doc repair` does, and return the new position.
 
-        thaw: whether a frozen document accepts commands again.
+        thaw: whether to unfreeze a frozen document.
+
+        Raises InvalidPatch if the patch does not match the state or the class, PositionMoved if the document is not at
+        `expect`, or TooLarge. The state is then unchanged.
         """
         wanted = None if expect is None else [expect.epoch, expect.index]
         order: dict[str, object] = {"patch": patch, "reason": reason, "expect": wanted, "thaw": thaw}
@@ -372,11 +396,13 @@ class Simulation:
         return position
 
     def history(self) -> dict[str, Any]:
-        """Everything in the log, with its code: the content of `moot doc log --export`, which all of cluster.replay reads."""
+        """Return the document's history and code in the format of `moot doc log --export`, which `cluster.replay` reads."""
         return self._node.history(self.document)
 
     def seen_by(self, who: str | Principal) -> list[dict[str, Any] | None]:
-        """The view of a principal after each command, as `moot doc show --at --as` has it. None where the gate is closed."""
+        """Return a principal's view after each command, like `moot doc show --at --as`. It is None where the gate denies
+        access.
+        """
         principal = Principal.parse(str(who))
         views = list(views_of(self.history(), principal).values())
         self._note(principal, "history", views)
@@ -387,21 +413,21 @@ class Simulation:
             self._node.recording.note(who, channel, self.document, self._node.now_ms, value)
 
     def replay(self) -> Verdict:
-        """Run the whole log again, apart from the node. Compares outcomes, answers and the chain of writes."""
+        """Replay the document's history independently of the node, and compare the outcomes, results and digest chain."""
         return replay(self.history())
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
-        """The asks that the document has for a principal now."""
+        """Return the document's open asks to a principal."""
         asks = self._node.document(self.document).open_asks(who)
         self._note(who, "asks", [{"id": ask.id, "request": msgspec.Raw(ask.request), "due_ms": ask.due_ms} for ask in asks])
         return asks
 
     def flows(self) -> list[FlowStatus]:
-        """The flows of the document that wait, oldest first. Raises UnknownDocument if there is no document."""
+        """Return the document's suspended flows, oldest first. Raises UnknownDocument if the document does not exist."""
         return flows_in(self._instance().dump())
 
     def failed(self, failure: Failure) -> Exception:
-        """The exception for a failure, as the author's client raises it."""
+        """Convert a failure to the exception that a client would raise."""
         error = raised_by(failure, self._refusals)
         if isinstance(error, ClusterError) and (frames := self._node.frames_of(error)):
             error.add_note(frames)
@@ -409,12 +435,17 @@ class Simulation:
 
     @property
     def node(self) -> SimulatedNode:
-        """The node, for tests of the simulation."""
+        """The simulated node, for testing the simulation itself."""
         return self._node
 
 
 class Asked:
-    """An open ask. id: stays the same. request: as JSON. deadline: when it ends without an answer."""
+    """An open ask from a simulated document to a visitor, as returned by `Visitor.asks`.
+
+    id: the ask's stable id.
+    request: the request in JSON form.
+    deadline: when the ask times out.
+    """
 
     def __init__(self, visitor: Visitor, ask: OpenAsk) -> None:
         self.id = ask.id
@@ -423,23 +454,29 @@ class Asked:
         self._visitor = visitor
 
     def answer(self, value: Any) -> Any:
-        """Answer it. See Visitor.answer."""
+        """Answer the ask and return the handler's result. See `Visitor.answer`."""
         return self._visitor.answer(self.id, value)
 
     def refuse(self, reason: str) -> Any:
-        """End it without an answer, as `Client.refuse` does. Returns what the handler answers."""
+        """Close the ask without an answer, as `Client.refuse` does, and return the handler's result."""
         return self._visitor._ask(Kind.ANSWER, "", {"ask": self.id, "refused": reason})
 
 
 class NoSuchMessage(UnknownChannel, AttributeError):
-    """A visitor has no such attribute: it is no message of the document either. `send` gets UnknownChannel from the node."""
+    """Raised for a visitor attribute that is neither a method nor one of the document's messages.
+
+    `Visitor.send` raises the node's UnknownChannel instead.
+    """
 
 
 class Visitor:
-    """A principal with one session. Every message is a method: `alice.bid(cents=500)`. `send` is for messages with the name
-    of a member of this class. To call such a method of this class would be ambiguous, so it raises TypeError.
+    """A simulated client with one principal and one session. Each message of the document is a method: `alice.bid(cents=500)`.
 
-    who: the principal. position: the document's position at the last answer.
+    If a message has the same name as a method of this class, use `send`. Calling such a method directly is ambiguous and raises
+    TypeError.
+
+    who: the principal.
+    position: the document's position in the latest response.
     """
 
     def __init__(self, simulation: Simulation, who: str) -> None:
@@ -469,18 +506,21 @@ class Visitor:
 
         def message(*unnamed: Any, **parameters: Any) -> Any:
             if unnamed:
-                raise TypeError(f"parameters of messages have names: {channel}({messages[channel]})")
+                raise TypeError(f"message arguments must be passed by keyword: {channel}({messages[channel]})")
             return self.send(channel, parameters)
 
         return message
 
     def send(self, channel: str, parameters: dict[str, Any] | None = None) -> Any:
-        """Send a message and return its answer. Raises the class's refusals, HandlerFailed with the author's frames as a note,
-        and all other errors of cluster.errors."""
+        """Send a message and return its result.
+
+        Raises the document's refusals, HandlerFailed with the handler's traceback as a note, or any other error in
+        `cluster.errors`.
+        """
         return self._ask(Kind.SEND, channel, parameters or {})
 
     def create(self, **parameters: Any) -> Any:
-        """Create the document. `simulate` has already done that, so this is for one that was deleted."""
+        """Create the document. `simulate` does this by default, so it is needed only after a deletion or with `by=None`."""
         return self._ask(Kind.CREATE, "", parameters)
 
     def delete(self) -> None:
@@ -488,13 +528,14 @@ class Visitor:
         self._ask(Kind.DELETE, "", {})
 
     def view(self, arguments: Arguments | None = None) -> Any:
-        """The visitor's present view, with these arguments. Raises PermissionDenied if the gate refuses the visitor, and
-        InvalidArguments."""
+        """Return the visitor's current view for these arguments.
+
+        Raises PermissionDenied if the gate denies access, or InvalidArguments.
+        """
         return self._ask(Kind.READ, "", dict(arguments or {}))
 
     def blob(self, blob: BlobReference | str, arguments: Arguments | None = None) -> Blob:
-        """The blob with this hash, with its bytes. Raises UnknownBlob unless the visitor's view shows it, whether or not it
-        exists."""
+        """Download a blob by reference or hash. Raises UnknownBlob unless the visitor's view includes it, even if it exists."""
         hash = blob if isinstance(blob, str) else blob.hash
         shown = self._ask(Kind.READ, hash, dict(arguments or {}))
         if "data" in shown:
@@ -504,8 +545,9 @@ class Visitor:
         return downloaded(b"".join(data), shown["media_type"])
 
     def upload(self, data: bytes, media_type: str = DEFAULT_MEDIA_TYPE) -> Blob:
-        """A file for a message, however large it is: `alice.hang(film=alice.upload(data, "video/mp4"))`. Raises TooLarge if the
-        space takes no file of this size, and PermissionDenied if the gate refuses the visitor.
+        """Upload a file for use in a message: `alice.hang(film=alice.upload(data, "video/mp4"))`.
+
+        Raises TooLarge if the file exceeds the space's limit, or PermissionDenied if the gate denies access.
         """
         if len(data) <= BLOB_BYTES_MAX:
             return Blob(data, media_type)
@@ -514,8 +556,10 @@ class Visitor:
         return uploaded_blob(told["hash"], len(data), media_type, told["upload"])
 
     def watch(self, arguments: Arguments | None = None) -> Screen:
-        """Watch the document: a screen that updates itself. Raises PermissionDenied if the gate refuses the visitor, and
-        InvalidArguments."""
+        """Subscribe to the document, and return a `Screen` that updates automatically.
+
+        Raises PermissionDenied if the gate denies access, or InvalidArguments.
+        """
         screen = self._connection.watch(msgspec.json.encode(arguments or {}))
         self._simulation.settle()
         if screen.ended is not None:
@@ -523,26 +567,29 @@ class Visitor:
         return screen
 
     def asks(self) -> list[Asked]:
-        """The open asks for this visitor, oldest first. The visitor is the worker, or the person, who answers them."""
+        """Return the open asks to this visitor, oldest first. A test can answer them in place of a worker or user."""
         return [Asked(self, ask) for ask in self._simulation.open_asks(Principal.parse(self.who)) if not ask.is_undo]
 
     def answer(self, ask: str, value: Any) -> Any:
-        """Answer an ask by its id. Returns what the handler answers. Raises AskClosed if it was answered or has timed out."""
+        """Answer an ask by id, and return the handler's result.
+
+        Raises AskClosed if it was already answered or has timed out.
+        """
         return self._ask(Kind.ANSWER, "", {"ask": ask, "value": value})
 
     def drop(self) -> None:
-        """Lose the connection. Nothing that was sent is lost. Screens stay as they are."""
+        """Drop the connection. No sent message is lost, and screens keep their last view."""
         self._connection.drop()
         self._simulation.settle()
 
     def connect(self) -> None:
-        """Connect again. Screens continue where they were."""
+        """Reconnect. Screens resume from their last position."""
         self._connection.connect()
         self._simulation.settle()
 
     @property
     def http(self) -> Http:
-        """Requests to the class's HTTP handlers and files: `alice.http.get("/feed")`."""
+        """A client for the document's HTTP handlers and static files: `alice.http.get("/feed")`."""
         return Http(lambda method, payload: self._run(Kind.READ if method == "GET" else Kind.SEND, HTTP_CHANNEL, payload))
 
     def _ask(self, kind: Kind, channel: str, content: Any) -> Any:
@@ -567,28 +614,28 @@ class Visitor:
 
 
 _NEWER: Final = frozenset(("upload",))
-"""Methods that older tests do not know: if the document has a message of this name, that is meant."""
+"""Methods added in later releases. A message with the same name takes precedence, so that older tests keep working."""
 _AMBIGUOUS: Final = (
     frozenset(name for name, member in vars(Visitor).items() if callable(member) and name[0] != "_") - {"send"} - _NEWER
 )
-"""Methods that a message could be mistaken for."""
+"""Methods whose names are ambiguous if the document has a message with the same name."""
 
 
 def _milliseconds(moment: datetime) -> int:
-    """Unix milliseconds. Raises ValueError for a moment without a zone."""
+    """Convert a datetime to Unix milliseconds. Raises ValueError if it has no time zone."""
     if moment.tzinfo is None:
-        raise ValueError("a moment needs a time zone: datetime(..., tzinfo=UTC)")
+        raise ValueError("the datetime must have a time zone: datetime(..., tzinfo=UTC)")
     return (moment - EPOCH) // timedelta(milliseconds=1)
 
 
 def ended(exported: dict[str, Any]) -> datetime | None:
-    """When a history ends. None if it does not say that."""
+    """Return the time at which a history ends, or None if it records none."""
     latest_ms = max((row["time_ms"] for row in exported["commands"]), default=exported.get("seen", {}).get("time_ms"))
     return None if latest_ms is None else EPOCH + timedelta(milliseconds=latest_ms)
 
 
 def with_members(value: Any) -> Any:
-    """Parameters with members of an Enum as state holds them: msgspec takes their values, which may be of any type."""
+    """Encode Enum members in arguments as the state does. msgspec would use their values, which may have any type."""
     if isinstance(value, Enum):
         return json_form(value)
     if isinstance(value, dict):
@@ -597,33 +644,31 @@ def with_members(value: Any) -> Any:
 
 
 def plain(value: object) -> object:
-    """Encode values that authors use in tests and JSON does not have."""
+    """Encode the non-JSON values that tests pass as arguments."""
     if isinstance(value, Principal):
         return str(value)
     if isinstance(value, Blob):
         return as_sent(value)
     if isinstance(value, Record):
         return json_form(value)
-    raise TypeError(f"{type(value).__name__} cannot be a parameter")
+    raise TypeError(f"{type(value).__name__} cannot be sent as an argument")
 
 
 def bundle_of(cls: type[Document]) -> tuple[bytes, Path]:
-    """The bundle that defines a class, and the folder that its paths begin in. Raises TypeError if the class does not come
-    from a file.
-    """
+    """Return the bundle that defines a class, and its root directory. Raises TypeError if the class has no source file."""
     module = sys.modules.get(cls.__module__)
     source = getattr(module, "__file__", None)
     if source is None or not Path(source).is_file():
-        raise TypeError(f"{cls.__qualname__} comes from no file that could be deployed")
+        raise TypeError(f"{cls.__qualname__} cannot be deployed, because it has no source file")
     file = Path(source)
-    if cls.__module__.startswith(PREFIX):  # a class of a loaded bundle: its module has a name below the bundle's
+    if cls.__module__.startswith(PREFIX):  # a class from a loaded bundle, whose module name has the bundle's prefix
         name = inside(cls)
         root = file.parents[name.count(".") + (file.name == "__init__.py")]
         whole = file if root == file.parent else root / name.partition(".")[0]
         return from_path(whole, entry=f"{name}:{cls.__name__}").encode(), root
     top = cls.__module__.partition(".")[0]
     if not _imports(file, top):
-        if file.name == "__init__.py":  # a package of one module, with the files that it serves over HTTP
+        if file.name == "__init__.py":  # a single-module package, which may have static files
             return from_path(file.parent, entry=f"{file.parent.name}:{cls.__name__}").encode(), file.parent.parent
         return from_path(file, entry=f"{file.stem}:{cls.__name__}").encode(), file.parent
     package = Path(str(sys.modules[top].__file__)).parent
@@ -631,7 +676,7 @@ def bundle_of(cls: type[Document]) -> tuple[bytes, Path]:
 
 
 def _imports(file: Path, package: str) -> bool:
-    """Whether a module imports other modules of its package. Then the whole package is deployed."""
+    """Whether a module imports other modules of its package, in which case the whole package is deployed."""
     for node in walk(parsed(file.read_bytes())):
         if isinstance(node, ast.ImportFrom):
             module = node.module or ""
@@ -643,7 +688,7 @@ def _imports(file: Path, package: str) -> bool:
 
 
 def space_of(cls: type[Document]) -> str:
-    """The space in which links of other documents look for this class."""
+    """Return the space in which other documents' links look for this class."""
     try:
         check_space(cls._moot_space)
     except InvalidName:
@@ -652,7 +697,7 @@ def space_of(cls: type[Document]) -> str:
 
 
 def raised_by(failure: Failure, refusals: dict[str, type[Exception]]) -> Exception:
-    """The exception for a failure. refusals: the classes that a document refuses with, by name."""
+    """Convert a failure to an exception. refusals: the document's refusal classes, by name."""
     error = error_of(failure)
     if isinstance(error, HandlerRefused):
         name = error.details.get("name", "")
@@ -660,7 +705,7 @@ def raised_by(failure: Failure, refusals: dict[str, type[Exception]]) -> Excepti
         if cls is not None:
             refusal = made_again(cls, msgspec.json.decode(error.details.get("arguments", "[]")))
             BaseException.__setattr__(refusal, "__cause__", error)  # it may be a frozen dataclass
-            if cls.__str__ is Refused.__str__:  # an author's `__str__` would add its part a second time
+            if cls.__str__ is Refused.__str__:  # a custom `__str__` would format the message twice
                 vars(refusal)["_moot_told"] = error.message
             return refusal
         return refusal_of(error.message, error.retry_after_ms, error.details)
@@ -668,13 +713,15 @@ def raised_by(failure: Failure, refusals: dict[str, type[Exception]]) -> Excepti
 
 
 def refusals_of(program: DocumentProgram, module: str) -> dict[str, type[Exception]]:
-    """The refusals of a program, as the classes that the test has imported, or else those of the bundle. module: the name of
-    the document's module in the test."""
+    """Return a program's refusal classes by name, preferring those that the test imported over those in the bundle.
+
+    module: the name of the document's module in the test.
+    """
     found: dict[str, type[Exception]] = {}
     own = program.declaration.cls.__module__
-    beside = f"{module.partition('.')[0]}." if module.startswith(PREFIX) else ""  # where the test has the bundle's modules
+    beside = f"{module.partition('.')[0]}." if module.startswith(PREFIX) else ""  # the test's prefix for the bundle's modules
     for refusal in program.declaration.refusals:
-        inside = refusal.__module__.partition(".")[2]  # the name below the bundle's
+        inside = refusal.__module__.partition(".")[2]  # the module's name within the bundle
         here = sys.modules.get(module if refusal.__module__ == own else beside + inside)
         known = getattr(here, refusal.__name__, None)
         found[refusal.__name__] = known if isinstance(known, type) and issubclass(known, Refused) else refusal

@@ -1,6 +1,6 @@
-"""An event loop for functions with @worker on the time of a simulated document: `asyncio.sleep(100)` costs nothing.
+"""An event loop that runs worker functions on a simulated document's time, so `asyncio.sleep(100)` returns without delay.
 
-Calls to real services and threads are waited for, as in any loop. Meanwhile the document's time stands still.
+Real I/O and threads are awaited as in any event loop, and simulated time does not advance in the meantime.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Final, TypeVarTuple
 
 Arguments = TypeVarTuple("Arguments")
 _WAKE: Final = asyncio.futures._set_result_unless_cancelled  # type: ignore[attr-defined]
-"""What `asyncio.sleep` has called when its time is up."""
+"""The callback that `asyncio.sleep` schedules."""
 
 
 class _Selector(selectors.DefaultSelector):
-    """Asked by a loop that has nothing to do until its next timer."""
+    """A selector that advances simulated time instead of blocking while a coroutine is in `asyncio.sleep`."""
 
     def __init__(self, sleeps: Callable[[], bool], passed: Callable[[float], None]) -> None:
         super().__init__()
@@ -34,7 +34,11 @@ class _Selector(selectors.DefaultSelector):
 
 
 class DocumentTimeLoop(asyncio.SelectorEventLoop):
-    """now: the document's time. advance: lets it pass."""
+    """An asyncio event loop whose clock is a simulated document's time.
+
+    now: returns the simulated time.
+    advance: advances it.
+    """
 
     def __init__(self, now: Callable[[], datetime], advance: Callable[[timedelta], None]) -> None:
         self._now, self._advance, self._began = now, advance, now()
@@ -42,23 +46,23 @@ class DocumentTimeLoop(asyncio.SelectorEventLoop):
         super().__init__(_Selector(self._is_sleeping, self._pass))
 
     def time(self) -> float:
-        """See asyncio."""
+        """Return the simulated seconds since the loop was created."""
         return (self._now() - self._began).total_seconds()
 
     def call_at(
         self, when: float, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
     ) -> asyncio.TimerHandle:
-        """See asyncio."""
+        """Schedule a callback, and track it if it belongs to `asyncio.sleep`."""
         handle = super().call_at(when, callback, *args, context=context)
         if callback is _WAKE:
             self._sleeping.append(handle)
         return handle
 
     def _is_sleeping(self) -> bool:
-        """Whether a function sleeps. Others may wait for something real, but only until their timeout."""
+        """Whether a coroutine is sleeping. Other timers are timeouts on real I/O, which must be given real time."""
         now = self.time()
         self._sleeping = [each for each in self._sleeping if not each.cancelled() and each.when() > now]
         return bool(self._sleeping)
 
     def _pass(self, seconds: float) -> None:
-        self._advance(timedelta(milliseconds=max(1, math.ceil(seconds * 1000 - 1e-6))))  # sums of floats are not exact
+        self._advance(timedelta(milliseconds=max(1, math.ceil(seconds * 1000 - 1e-6))))  # tolerate floating-point error

@@ -1,8 +1,8 @@
-"""Turns a pump as a node's loop does, for simulated nodes.
+"""Drives the node core of a simulated node in the same order as a real node's event loop.
 
-The order of one turn is that of `cluster.node.loop`: step, send, write, deliver, sync, apply, and again send, write, deliver.
-Or, for a node without peers, that of `cluster.core.alone`.
-What differs between simulated nodes (clocks, the network, how long a sync takes) is given to the driver as functions.
+A turn follows the order of `cluster.node.loop`: step, send, write, deliver, sync, apply, and then send, write and deliver
+again. A node without peers follows `cluster.core.alone`. The clocks, the network and the sync latency differ between
+simulations, and are passed in as functions.
 """
 
 from __future__ import annotations
@@ -24,32 +24,33 @@ Deliver = Callable[[list[Reply | Delta]], None]
 
 
 class Point(StrEnum):
-    """A place between two steps of a turn."""
+    """A point within a simulated node's turn at which a test can observe it or inject a crash."""
 
     STEPPED = "stepped"
-    """The pump has stepped. Nothing of its output is carried out."""
+    """The core has stepped, but its output has not been processed."""
     SENDING = "sending"
     """One more frame was sent."""
     SENT = "sent"
     """All frames of an output were sent."""
     WRITTEN = "written"
-    """A batch is written, not synced."""
+    """A batch was written but not synced."""
     SYNCED = "synced"
-    """A sync has returned, and again: the pump was told so, and nothing of its output is carried out."""
+    """Reached twice: when a sync returns, and after the core is notified but before its output is processed."""
     APPLYING = "applying"
-    """The pump applies committed entries next."""
+    """The core is about to apply committed entries."""
     APPLIED = "applied"
-    """The pump has applied them. Nothing of its output is carried out."""
+    """The core has applied committed entries, but its output has not been processed."""
 
 
 STEPPED, SENDING, SENT, WRITTEN, SYNCED, APPLYING, APPLIED = Point
-"""Each turn passes most of them, and an attribute of an enum takes ten times as long to look up."""
+"""Aliases for the hot path, because looking up an enum member is ten times slower."""
 
 
 class Sync(NamedTuple):
-    """A sync in progress. It makes everything durable that was written before it began.
+    """A simulated disk sync in progress. It makes everything durable that was written before it began.
 
-    write: the newest batch, as the pump numbers them. batches: the same point, as the engine counts.
+    write: the latest batch, as numbered by the node core.
+    batches: the same batch, as numbered by the storage engine.
     """
 
     write: int
@@ -57,12 +58,12 @@ class Sync(NamedTuple):
 
 
 class CoreDriver:
-    """One life of a simulated process: a pump, the engine that it writes to and the streams of its clients.
+    """The event loop of one simulated process from start to crash. It connects a node core to storage, peers and clients.
 
-    now_ms, wall_ms: the monotonic and the wall clock.
-    send: sends a frame to a peer. Returns False when the transport refuses it.
-    start_sync: called when a sync begins. Calls `finish_sync`, at once or later.
-    passed: called at each `Point`. An exception that it raises ends the turn there, as a crash does.
+    now_ms, wall_ms: the monotonic clock and the wall clock.
+    send: sends a frame to a peer. Returns False if the transport rejects it.
+    start_sync: called when a sync begins. It must call `finish_sync`, immediately or later.
+    passed: called at each `Point`. If it raises an exception, the turn ends there, as in a crash.
     """
 
     def __init__(
@@ -126,7 +127,7 @@ class CoreDriver:
         self.carry_out(held)
 
     def finish_sync(self) -> None:
-        """End the sync in progress. What waited for it leaves."""
+        """Complete the sync in progress, and release the output that was waiting for it."""
         assert self.syncing is not None
         sync, self.syncing = self.syncing, None
         self.engine.sync_through(sync.batches)
@@ -136,8 +137,10 @@ class CoreDriver:
         self.carry_out(output)
 
     def carry_out(self, output: Ready) -> None:
-        """Send, write, deliver. Frames may leave before the write: those that depend on it come out of `NodeCore.persisted`.
-        After a refused frame its lane gets none of the others, as in a real node.
+        """Send the frames, write the batch, and deliver the events of an output.
+
+        Frames can be sent before the write, because those that depend on it come from `NodeCore.persisted`. As on a real node,
+        once a frame is rejected, the remaining frames for its lane are dropped.
         """
         refused: set[tuple[NodeId, Lane]] = set()
         for receiver, lane, frame in output.frames:
@@ -163,7 +166,7 @@ class CoreDriver:
         return stream
 
     def submit(self, stream: int, operations: list[Operation], grants: list[tuple[int, int]]) -> None:
-        """Take what a gateway reads from one frame of a client. grants: (watch, bytes). Ignored if the stream is closed."""
+        """Submit the content of one client frame. grants: (watch, credit bytes) pairs. Ignored if the stream is closed."""
         if stream not in self._streams:
             return
         for watch, credit_bytes in grants:

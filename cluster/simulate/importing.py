@@ -1,12 +1,12 @@
-"""Makes tests import the code that runs: `from auction import Auction` in a test gives the class of the deployed bundle.
+"""An import hook that makes `from auction import Auction` in a test return the class from the deployed bundle.
 
-The modules of a bundle run under names of their own, with checks and budgets inserted. An ordinary import would run the
-author's file a second time without them, and the test would get other classes than the documents have. This finder answers
-imports of a project's document with the modules of the bundle, so each class exists once. What a package has beside them, such
-as its functions with @worker, is ordinary Python, and is imported from its file.
+A bundle's modules run under separate names, instrumented with checks and metering. An ordinary import would execute the file
+again without instrumentation, and the test's classes would differ from the documents'. This finder resolves imports of a
+project's document to the bundle's modules, so each class exists once. The package's other modules, such as its workers, are
+ordinary Python and are imported from their files.
 
-Invariant: it answers only for the modules and packages of one bundle. Code that cannot be deployed cannot be imported: the
-import raises InvalidBundle with every finding.
+Invariant: the finder handles only the modules and packages of one bundle. Code that cannot be deployed cannot be imported: the
+import raises InvalidBundle with all findings.
 """
 
 from __future__ import annotations
@@ -30,22 +30,24 @@ from cluster.errors import InvalidBundle, TooLarge
 from cluster.typescript.building import build
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
-"""Programs that were loaded by path. They are kept so that their classes stay the same."""
+"""The programs loaded by path. They are retained so that their classes keep their identity."""
 
 
 def load(path: Path | str) -> type[Document]:
-    """The document class of a file, a package, or a project; TypeScript is built first. It is the class that runs, in its
-    module, as in a node. One of several classes is named behind the path: `game.py:Lobby`. Raises InvalidBundle with every
-    finding, or if several classes could be meant, TooLarge or OSError.
+    """Load the document class from a file, package or project, as a node would. TypeScript is built first.
+
+    If the module has several document classes, append the name to the path: `game.py:Lobby`.
+
+    Raises InvalidBundle with all findings or if the class is ambiguous, TooLarge, or OSError.
     """
     whole = Path(path).resolve()
     build(split_class(whole)[0])
     file, named = document_and_class(whole)
     known = _LOADED.get(file)
     with classes_as_typed(Path(path)):
-        found = _loaded(file, f"{file.stem}{named}")  # while it is held, the same bundle is not compiled again
+        found = _loaded(file, f"{file.stem}{named}")  # holding the reference avoids compiling the same bundle again
     cls = found.declaration.cls
-    # With the entry that a simulation of this class names, both are the same bundle.
+    # Use the entry point that `simulate` would, so that both produce the same bundle.
     program = _loaded(file, f"{inside(cls)}:{cls.__name__}")
     if known is None or known.code_hash != program.code_hash:
         _LOADED[file] = program
@@ -64,25 +66,31 @@ def inside(cls: type) -> str:
 
 
 class _Alias(Loader):
-    """Gives a module under a second name. `from shop import workers` looks below the name that `shop` has in its bundle."""
+    """A loader that makes a module available under a second name.
+
+    It is needed because `from shop import workers` looks up `workers` under the name that `shop` has in its bundle.
+    """
 
     def __init__(self, module: ModuleType) -> None:
         self._module = module
 
     def exec_module(self, module: ModuleType) -> None:
-        """Put the module in the place of this empty one."""
+        """Replace the placeholder module with the real one."""
         sys.modules[module.__name__] = self._module
 
 
 class BundleFinder(MetaPathFinder, Loader):
-    """A finder for sys.meta_path that answers for the modules of one project's document. path: see `load`."""
+    """A `sys.meta_path` finder that resolves imports of a project's document to the modules of its deployed bundle.
+
+    path: as for `load`.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         file = document_path(path.resolve())
         self._folder = file.parent
         self._tops = {file.stem if file.is_file() else file.name}
-        with contextlib.suppress(InvalidBundle, TooLarge, OSError):  # told when the document is imported
+        with contextlib.suppress(InvalidBundle, TooLarge, OSError):  # reported later, when the document is imported
             self._tops |= {name.partition(".")[0] for name, _, _ in from_path(file).modules()}
         self._namespace = ""
 
@@ -101,14 +109,14 @@ class BundleFinder(MetaPathFinder, Loader):
         return ModuleSpec(fullname, self, origin=found.__file__, is_package=hasattr(found, "__path__"))
 
     def create_module(self, spec: ModuleSpec) -> ModuleType | None:
-        """The bundle's own module, which has already run."""
+        """Return the bundle's module, which has already been executed."""
         return self._module(spec.name)
 
     def exec_module(self, module: ModuleType) -> None:
-        """Nothing to do: the module has already run."""
+        """Do nothing, because the module has already been executed."""
 
     def _not_deployed(self, name: str) -> ModuleSpec | None:
-        """A module that the bundle lacks, by its file. Python would not find it: the packages of a bundle name no folder."""
+        """Find a module that is not in the bundle on disk. Python cannot, because a bundle's packages have no search path."""
         return PathFinder.find_spec(name, [str(self._folder.joinpath(*name.split(".")[:-1]))])
 
     def _module(self, name: str) -> ModuleType | None:
@@ -119,6 +127,6 @@ class BundleFinder(MetaPathFinder, Loader):
                 choices = error.details.get("classes", "").split()
                 if not choices:
                     raise
-                cls = load(f"{self._path}:{choices[0]}")  # any of them will do to run the modules
+                cls = load(f"{self._path}:{choices[0]}")  # any of the classes will load the modules
             self._namespace = cls.__module__.partition(".")[0]
         return sys.modules.get(f"{self._namespace}.{name}")

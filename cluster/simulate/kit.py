@@ -1,12 +1,12 @@
-"""Simulations for tests in other languages: requests and answers in JSON, one a line. `moot-client/test` speaks it.
+"""A line-delimited JSON protocol through which tests in other languages use simulations. `moot-client/test` is its client.
 
     {"do": "simulate", "who": "ann@acme", "args": {"title": "A vase"}}
     {"ok": 0}
     {"do": "send", "of": 0, "who": "ann@acme", "name": "bid", "args": {"cents": 500}}
     {"ok": null, "screens": {"0": {"view": {"highest": 500}, "events": []}}}
 
-An answer has `ok` or `error`, and what has changed on the screens that the test has opened. `failures` has what went wrong in
-the author's code meanwhile, if `error` does not say it: nobody waits for an alarm or an export.
+A response contains `ok` or `error`, and the changes to the test's open screens. `failures` lists new errors in document code
+that `error` does not report, such as those in alarms and exports, which have no caller.
 """
 
 from __future__ import annotations
@@ -32,12 +32,18 @@ from cluster.simulate.worlds import check_secrets, compare
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a test asks for. of: the number of the simulation. who: the visitor. args: of the message, constructor or views, of
-    a page of an index, or what an HTTP request has beside its method. screen: the number that `watch` has answered. path: of
-    another project or file than the kit's own. key: of a new document. force: see Simulation.deploy.
+    """One request from a test in another language to the simulator.
 
-    `world` begins a run of a scenario, in which `who` is recorded. `compare` checks the runs, whose secrets are its value, and
-    `forget` ends the recording. See `cluster.simulate.worlds`.
+    of: the number of the simulation.
+    who: the visitor.
+    args: the arguments of the message, constructor, views, index query or HTTP request.
+    screen: the number that `watch` returned.
+    path: a project or file other than the default one.
+    key: the key of a new document.
+    force: see Simulation.deploy.
+
+    The action `world` starts a run of a scenario and records what `who` receives. `compare` checks the runs, with the secrets
+    in `value`, and `forget` discards them. See `cluster.simulate.worlds`.
     """
 
     do: str
@@ -55,7 +61,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class _Shown:
-    """A screen, and how much of it the test knows."""
+    """An open watch of a test in another language, with a cursor over the updates already reported to the test."""
 
     def __init__(self, screen: Screen, simulation: Simulation) -> None:
         self.screen = screen
@@ -64,7 +70,7 @@ class _Shown:
         self._ended: Exception | None = None
 
     def news(self) -> dict[str, Any] | None:
-        """What is new since the last call."""
+        """Return the changes since the last call, or None."""
         screen = self.screen
         if (self._patches, self._events, self._ended) == (len(screen.patches), len(screen.events), screen.ended):
             return None
@@ -75,9 +81,9 @@ class _Shown:
 
 
 class TestKit:
-    """Answers the tests of a document class, and of those beside it."""
+    """A server that runs simulations on behalf of tests in other languages, one JSON request at a time."""
 
-    __test__ = False  # it is for tests, and none itself
+    __test__ = False  # keep pytest from collecting this class
 
     def __init__(self, document: type[Document]) -> None:
         self._documents = {"": document}
@@ -87,7 +93,7 @@ class TestKit:
         self._failures_told: dict[SimulatedNode, int] = {}
 
     def answer(self, line: bytes) -> bytes:
-        """Answer one line."""
+        """Handle one request line and return the response."""
         try:
             told: dict[str, Any] = {"ok": self._do(msgspec.json.decode(line, type=Request))}
         except Exception as error:
@@ -97,7 +103,7 @@ class TestKit:
         return msgspec.json.encode(told | ({"screens": news} if news else {}) | ({"failures": failures} if failures else {}))
 
     def _new_failures(self) -> Iterator[str]:
-        """What has failed since the last call, with the author's frames."""
+        """Yield the tracebacks of the failures since the last call."""
         for node in dict.fromkeys(simulation.node for simulation in self._simulations):
             yield from (failure.traceback for failure in node.failures[self._failures_told.get(node, 0) :])
             self._failures_told[node] = len(node.failures)
@@ -164,34 +170,34 @@ class TestKit:
                 return visitor.answer(request.name, request.value)
             case "delete":
                 return visitor.delete()
-        raise InvalidRequest(f"the test kit does not know {request.do!r}")
+        raise InvalidRequest(f"unknown test kit action {request.do!r}")
 
     def _class_at(self, path: str) -> type[Document]:
-        """Each project is built once."""
+        """Load the document class at a path, building each project only once."""
         if path not in self._documents:
             self._documents[path] = load(path)
         return self._documents[path]
 
     def _create(self, simulation: Simulation, request: Request) -> int:
-        """Create its document, and give it a number."""
+        """Create a simulation's document, and return the simulation's number."""
         Visitor.create(simulation.visitor(request.who or CREATOR), **request.args)
         self._simulations.append(simulation)
         return len(self._simulations) - 1
 
 
 def _failure_in(view: dict[str, Any] | None, simulation: Simulation) -> HandlerFailed | None:
-    """The error for views that have failed. Pages only miss them, but a test should not pass without them."""
+    """Return an error if any view function failed. Clients merely omit such views, but a test should fail."""
     failed = (view or {}).get(ERRORS_MEMBER)
     if not failed:
         return None
-    error = HandlerFailed(f"pages do not get {', '.join(failed)}")
+    error = HandlerFailed(f"these views failed, so clients do not receive them: {', '.join(failed)}")
     for error_id in failed.values():
         error.add_note(simulation.traceback(error_id))
     return error
 
 
 def _told(error: Exception) -> dict[str, Any]:
-    """An error as the client for browsers gets it, with the author's frames. Refusals are exceptions of the document's own."""
+    """Encode an error as the browser client receives it, plus its traceback. A refusal's cause is the original ClusterError."""
     known = error if isinstance(error, ClusterError) else error.__cause__
     if not isinstance(known, ClusterError):
         return {"reason": type(error).__name__, "message": str(error)}

@@ -1,7 +1,7 @@
-"""Keeps documents of a simulated cluster apart, as if their nodes could not reach each other.
+"""Simulates network partitions between the documents of a simulated cluster.
 
-What one of them wants from the other waits, and so does what is on its way. Once they are joined, it goes on in its order. What
-is for a space whose code is still to be deployed waits too.
+Requests and responses between partitioned documents are held back, including those in flight, and are delivered in order when
+the partition heals. Requests to a space whose code is not deployed yet are held back too.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ Pair = frozenset[DocumentId]
 
 
 class Partition:
-    """Which documents are apart. See `cluster.core.clients.document_streams.Partition`.
+    """A filter that holds back the traffic between partitioned documents in a simulation.
 
-    offered: spaces that get their code as soon as a document wants something there. wanted: those where that is so now.
+    Implements `cluster.core.clients.document_streams.Partition`.
+    offered: the spaces whose code is deployed on first access.
+    wanted: the offered spaces that a document has accessed.
     """
 
     def __init__(self) -> None:
@@ -28,21 +30,21 @@ class Partition:
         self._apart: set[Pair] = set()
         self._alone: set[DocumentId] = set()
         self._about: dict[tuple[int, int], Pair] = {}
-        """The two documents of each unfinished operation, by its stream and number."""
+        """The two documents involved in each unfinished operation, by stream and operation id."""
         self._watches: set[tuple[int, int]] = set()
-        """Those that go on after their first answer."""
+        """The operations that are watches, which continue after their first response."""
         self._waiting: list[tuple[int, Reply | Delta]] = []
 
     def part(self, one: DocumentId, other: DocumentId) -> None:
-        """Nothing passes between them from now on."""
+        """Partition two documents from each other."""
         self._apart.add(frozenset((one, other)))
 
     def isolate(self, document: DocumentId) -> None:
-        """Nothing passes between a document and any other one from now on."""
+        """Partition a document from all others."""
         self._alone.add(document)
 
     def join(self, document: DocumentId) -> None:
-        """Everything passes between a document and all others."""
+        """Heal all partitions that involve a document."""
         self._apart = {pair for pair in self._apart if document not in pair}
         self._alone.discard(document)
 
@@ -50,7 +52,7 @@ class Partition:
         return pair is not None and (pair in self._apart or (len(pair) == 2 and not pair.isdisjoint(self._alone)))
 
     def leaving(self, stream: int, operations: list[Operation]) -> tuple[list[Operation], list[Operation]]:
-        """What may leave now, and what waits."""
+        """Split outgoing operations into those that can be sent now and those that must wait."""
         for operation in operations:
             self._about[stream, operation.id] = frozenset((_sender(operation), DocumentId(operation.space, operation.key)))
             (self._watches.add if operation.kind == Kind.WATCH else self._watches.discard)((stream, operation.id))
@@ -60,7 +62,7 @@ class Partition:
         return [each for each, waits in sorted_out if not waits], [each for each, waits in sorted_out if waits]
 
     def arriving(self, stream: int, events: list[Reply | Delta]) -> list[Reply | Delta]:
-        """What may arrive now. The rest is kept."""
+        """Return the events that can be delivered now, and hold back the rest."""
         passes = []
         for event in events:
             operation = stream, event.id if isinstance(event, Reply) else event.watch
@@ -74,13 +76,13 @@ class Partition:
         return passes
 
     def take_waiting(self) -> list[tuple[int, list[Reply | Delta]]]:
-        """What was kept, to be tried again."""
+        """Remove and return the held events, so that they can be retried."""
         waiting, self._waiting = self._waiting, []
         return [(stream, [event]) for stream, event in waiting]
 
 
 def _sender(operation: Operation) -> DocumentId:
-    """The document in whose name an operation is sent."""
+    """The document on whose behalf an operation is sent."""
     if operation.principal == SUBSCRIBER:
         return DocumentId.parse(msgspec.json.decode(operation.payload, type=FollowOrder).by)
     return DocumentId.parse(Principal.parse(operation.principal).agent.removeprefix("document:"))

@@ -1,7 +1,7 @@
-"""Records everything that simulated nodes give one viewer.
+"""Records everything that simulated nodes send to one viewer.
 
-The tap is on the node's streams, below the client. So it has whole replies and deltas, also those that no test looks at, and a
-new kind of operation is recorded without a change here.
+Recording happens on the node's streams, below the client. It therefore captures complete replies and deltas, even those that
+the test ignores, and needs no changes for new kinds of operation.
 """
 
 from __future__ import annotations
@@ -27,10 +27,12 @@ History = Callable[[DocumentId], dict[str, Any]]
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """One message to the viewer.
+    """One recorded message from a simulated node to a viewer.
 
-    channel: what it is, such as "patch" or "answer". parts: all its bytes, by name. after, through: it results from the
-    commands between these positions. history: reads the log of the node that sent it.
+    channel: the kind of message, such as "patch" or "answer".
+    parts: all its bytes, by component name.
+    after, through: the range of positions whose commands produced it.
+    history: reads a document's history from the node that sent it.
     """
 
     channel: str
@@ -43,14 +45,14 @@ class Received:
 
 
 class Recording:
-    """What one viewer has received, in order, from all nodes that started while the recording was active."""
+    """An ordered log of the messages that one viewer received from all nodes started while the recording was active."""
 
     def __init__(self, viewer: str) -> None:
         self.viewer = viewer
         self.received: list[Received] = []
 
     def note(self, who: Principal, channel: str, document: DocumentId, time_ms: int, value: object) -> None:
-        """Record what the test kit gives a principal without a stream."""
+        """Record data that a principal obtains from the test API rather than through a stream."""
         if str(who) == self.viewer:
             self.received.append(Received(channel, document, time_ms, {BODY: msgspec.json.encode(value)}))
 
@@ -68,7 +70,10 @@ ACTIVE: Final[ContextVar[Recording | None]] = ContextVar("recording", default=No
 
 
 class Tap:
-    """Records one stream. now_ms: the clock of its node."""
+    """An observer on one client stream that adds the viewer's replies and deltas to a Recording.
+
+    now_ms: the node's clock.
+    """
 
     def __init__(self, recording: Recording, now_ms: Callable[[], int], history: History) -> None:
         self._recording = recording
@@ -77,10 +82,11 @@ class Tap:
         self._operations: dict[int, Operation] = {}
 
     def sent(self, operations: list[Operation]) -> None:
-        """Note the viewer's operations: their replies and deltas are recorded."""
+        """Track the viewer's operations, so that their replies and deltas are recorded."""
         for operation in operations:
             if operation.principal == self._recording.viewer and operation.kind != Kind.UNWATCH:
-                self._operations[operation.id] = msgspec.structs.replace(operation)  # the node changes the original
+                # copied, because the node modifies the original
+                self._operations[operation.id] = msgspec.structs.replace(operation)
 
     def arrived(self, events: list[Reply | Delta]) -> None:
         """Record the replies and deltas that are for the viewer."""
@@ -100,7 +106,7 @@ class Tap:
 
 
 def _channel(operation: Operation, event: Reply | Delta) -> str:
-    """What an event is, in the words of an author."""
+    """Describe the kind of an event, for reports."""
     if operation.kind == Kind.QUERY or (operation.kind == Kind.WATCH and not operation.key):
         return f"result of {operation.aggregate}"
     if isinstance(event, Delta):
@@ -115,7 +121,7 @@ def _channel(operation: Operation, event: Reply | Delta) -> str:
 
 
 def _parts(event: Reply | Delta) -> dict[str, bytes]:
-    """All fields of an event. Those without a part of their own are in the envelope."""
+    """Split an event into named byte strings. The "envelope" contains all remaining fields."""
     fields = msgspec.structs.asdict(event)
     body, failure = fields.pop("payload" if isinstance(event, Reply) else "body"), fields.pop("failure")
     emitted = [

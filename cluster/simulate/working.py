@@ -1,6 +1,6 @@
-"""Runs functions with @worker for what a simulated document asks, in the simulated time: `room.workers(charge)`.
+"""Runs `@worker` functions for a simulated document's asks, on simulated time: `room.workers(charge)`.
 
-Invariant: a function runs only while nothing else happens. So the same test has the same order of events.
+Invariant: a function runs only while the simulation is otherwise idle, so the order of events is deterministic.
 """
 
 from __future__ import annotations
@@ -31,20 +31,25 @@ if TYPE_CHECKING:
 
 
 class Answering(Protocol):
-    """Somebody who answers a simulated document, when its simulation says so."""
+    """The interface through which a simulation drives the workers that answer its document's asks."""
 
     @property
     def due(self) -> datetime | None:
-        """When there is something to do without a new question; None if nothing is."""
+        """The time of the next scheduled work, such as a retry, or None."""
         ...
 
     def run(self) -> bool:
-        """Answer what is asked now, and do what is due. Returns whether there was something."""
+        """Handle the open asks and the work that is due. Returns whether there was any."""
         ...
 
 
 class _Work:
-    """A question that was tried. count: how often. first, again: when that was, and when it may be tried again."""
+    """The retry state of one ask in a simulation.
+
+    count: the number of attempts so far.
+    first: the time of the first attempt.
+    again: the earliest time of the next attempt.
+    """
 
     __slots__ = ("again", "count", "first")
 
@@ -54,7 +59,7 @@ class _Work:
 
 
 class SimulatedWorkers(NodeTaskBackend):
-    """The functions that answer one document: `Answering` for its simulation, and a `Desk` for them."""
+    """Runs the worker functions of one simulated document. It implements both `Answering` and `TaskBackend`."""
 
     def __init__(self, simulation: Simulation, functions: Sequence[Function[..., Any]], seed: int) -> None:
         check(functions)
@@ -73,7 +78,7 @@ class SimulatedWorkers(NodeTaskBackend):
     def due(self) -> datetime | None:
         """See Answering."""
         if self._running:
-            return None  # time passes for a function that sleeps, and the others come after it
+            return None  # a sleeping function is advancing time, and other work waits until it returns
         now = self.now()
         later = [work.again for work in self._tried.values() if work.again > now]
         return min([*later, *(at for at, _ in self._steps)], default=None)
@@ -109,7 +114,7 @@ class SimulatedWorkers(NodeTaskBackend):
     def _loop(self) -> DocumentTimeLoop:
         return DocumentTimeLoop(self.now, self._simulation.advance)
 
-    # -- what an attempt needs ---------------------------------------------------------------------------------------
+    # TaskBackend
 
     def now(self) -> datetime:
         """See TaskBackend."""
@@ -120,7 +125,7 @@ class SimulatedWorkers(NodeTaskBackend):
         return self._random.random()
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
-        """See NodeDesk."""
+        """See NodeTaskBackend."""
         reply = self._simulation.visitor(who)._reply(Kind.ANSWER, "", payload)
         return None if reply.failure is None else error_of(reply.failure)
 
@@ -134,9 +139,9 @@ class SimulatedWorkers(NodeTaskBackend):
         self._steps.append((self.now() + after, step))
 
     def when_done(self, thread: Future[Any], step: Step) -> None:
-        """See TaskBackend. The step runs when the test next acts after that."""
+        """See TaskBackend. The step runs at the test's first action after the thread finishes."""
         self._threads[thread] = step
 
     def told(self, text: str) -> None:
-        """See TaskBackend. Pytest shows it if the test fails."""
+        """See TaskBackend. pytest shows the output if the test fails."""
         print(text)

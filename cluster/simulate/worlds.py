@@ -1,7 +1,7 @@
-"""Checks non-interference: two runs that differ only in a secret must give a viewer the same bytes.
+"""Checks non-interference: two runs that differ only in a secret must send a viewer the same bytes.
 
-Each run of a scenario is a world. The comparison knows neither the secret nor the policies. So it also finds a secret that
-shows only as a sum, a length, an order or an ETag.
+Each run of a scenario is called a world. The comparison does not depend on the secret or the policies, so it also detects leaks
+through a sum, a length, an order or an ETag.
 """
 
 from __future__ import annotations
@@ -19,24 +19,25 @@ from cluster.simulate.recording import BEGINNING, BODY, PATCH, VIEW, Received, R
 
 SecretT = TypeVar("SecretT")
 CONTEXT_BYTES: Final = 60
-"""How much a report shows on each side of the first byte that differs."""
+"""The number of bytes that a report shows on each side of the first difference."""
 COMMANDS_SHOWN_MAX: Final = 5
 
 
 class Leak(AssertionError):
-    """A viewer can tell two secrets apart."""
+    """Raised by `assert_hidden` when the data that a viewer receives depends on the secret."""
 
 
 class Inconclusive(AssertionError):
-    """A scenario cannot show whether a secret is hidden."""
+    """Raised by `assert_hidden` when a scenario cannot establish whether the secret is hidden."""
 
 
 def assert_hidden(scenario: Callable[[SecretT], object], *, secrets: Sequence[SecretT], viewer: str | Principal) -> None:
     """Run `scenario(secret)` with each secret, and check that `viewer` receives the same bytes every time.
 
-    The scenario creates its own simulations. It runs twice with the first secret, to show that it repeats itself. Raises Leak
-    with the first byte that differs. Raises Inconclusive if two secrets are equal, if the viewer receives nothing, or if the
-    scenario does not repeat itself.
+    The scenario must create its own simulations. It runs twice with the first secret, to verify that it is deterministic.
+
+    Raises Leak with the first byte that differs. Raises Inconclusive if two secrets are equal, the viewer receives nothing, or
+    the scenario is not deterministic.
     """
     __tracebackhide__ = True
     check_secrets(secrets)
@@ -45,13 +46,13 @@ def assert_hidden(scenario: Callable[[SecretT], object], *, secrets: Sequence[Se
 
 
 def record(scenario: Callable[[SecretT], object], secret: SecretT, viewer: str | Principal) -> Recording:
-    """Run one world, and return what the viewer has received."""
+    """Run the scenario once, and return what the viewer received."""
     __tracebackhide__ = True
     recording = Recording(str(Principal.parse(str(viewer))))
     with recording.active():
         if isinstance(started := scenario(secret), Coroutine):
             started.close()
-            raise TypeError("a scenario is a plain function: simulations do not wait, so it needs no `async`")
+            raise TypeError("a scenario must not be `async`, because simulations are synchronous")
     return recording
 
 
@@ -66,7 +67,7 @@ def check_secrets(secrets: Sequence[object]) -> None:
 
 
 def compare(worlds: Sequence[Recording], secrets: Sequence[object]) -> None:
-    """Raise Leak or Inconclusive, as `assert_hidden` does. worlds: two of the first secret, then one of each other secret."""
+    """Raise Leak or Inconclusive, as `assert_hidden` does. worlds: two runs with the first secret, then one for each other."""
     __tracebackhide__ = True
     first, again, *others = worlds
     if not any(world.received for world in worlds):
@@ -76,7 +77,7 @@ def compare(worlds: Sequence[Recording], secrets: Sequence[object]) -> None:
         )
     if found := difference(first, again, ("first run", "second run")):
         raise Inconclusive(
-            "the scenario does not repeat itself: two runs with the same secret differ. Use no clock, random value or state "
+            "the scenario is not deterministic: two runs with the same secret differ. Avoid clocks, random values and state "
             f"from outside the scenario\n{found}"
         )
     for other, secret in zip(others, secrets[1:], strict=True):
@@ -85,7 +86,7 @@ def compare(worlds: Sequence[Recording], secrets: Sequence[object]) -> None:
 
 
 def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str:
-    """A report of the first byte that differs between two worlds. Empty if there is none."""
+    """Report the first byte that differs between two recordings. Empty if they are equal."""
     pairs = enumerate(zip_longest(one.received, other.received), 1)
     number, (left, right) = next(((number, pair) for number, pair in pairs if pair[0] != pair[1]), (0, (None, None)))
     present = left or right
@@ -130,7 +131,7 @@ def _field(one: bytes, other: bytes, *, is_patch: bool) -> str:
 
 
 def _first_path(one: Any, other: Any) -> list[Any]:
-    """The steps to the first value that differs. The order of members counts."""
+    """Return the path to the first value that differs. The order of object members is significant."""
     if type(one) is not type(other) or not isinstance(one, dict | list):
         return []
     members = [each.items() if isinstance(each, dict) else enumerate(each) for each in (one, other)]
@@ -143,12 +144,12 @@ def _first_path(one: Any, other: Any) -> list[Any]:
 
 
 def _handlers(one: Received, other: Received, viewer: str) -> str:
-    """The commands that a message results from. Empty if that is not known, as for a query."""
+    """Describe the commands that produced a message. Empty if they are unknown, as for a query."""
     if one.history is None or other.history is None or not one.document.key:
         return ""
     history = one.history(one.document)
     after, through = one.after, one.through
-    if one.channel == VIEW:  # it results from all commands, so name the one since which the views differ
+    if one.channel == VIEW:  # a full view depends on all commands, so name the one at which the views diverged
         who = Principal.parse(viewer)
         left, right = views_of(history, who), views_of(other.history(other.document), who)
         equal = [at for at, view in left.items() if at <= through and _same(view, right.get(at))]

@@ -1,6 +1,6 @@
-"""The binary format of WebAssembly, as far as we read and write it: sections, and numbers in LEB128.
+"""A minimal reader and writer for the WebAssembly binary format: sections and LEB128 integers.
 
-Whatever reads raises IndexError or ValueError for what is broken.
+The readers raise IndexError or ValueError for malformed input.
 """
 
 from __future__ import annotations
@@ -10,31 +10,31 @@ from typing import Final
 
 CORE_MODULE: Final = b"\0asm\x01\0\0\0"
 COMPONENT: Final = b"\0asm\x0d\0\x01\0"
-"""How files begin."""
+"""The magic number and version at the start of each kind of binary."""
 CUSTOM, TYPES, IMPORTS, GLOBALS, EXPORTS, CODE = 0, 1, 2, 6, 7, 10
-"""Kinds of sections in a core module."""
+"""Section ids in a core module."""
 MODULE_IN_COMPONENT, COMPONENT_IN_COMPONENT = 1, 4
-"""Kinds of sections in a component."""
+"""Section ids in a component."""
 
 
 def sections(module: bytes) -> Iterator[tuple[int, bytes]]:
-    """The kind and content of each section, of either kind of file."""
+    """Yield the id and content of each section of a core module or component."""
     at = len(CORE_MODULE)
     while at < len(module):
         size, begin = number(module, at + 1)
         yield module[at], module[begin : begin + size]
         at = begin + size
     if at != len(module):
-        raise ValueError("its last section is cut off")
+        raise ValueError("the last section is truncated")
 
 
 def core_module(parts: Iterable[tuple[int, bytes]]) -> bytes:
-    """A core module of these sections."""
+    """Assemble a core module from sections."""
     return CORE_MODULE + b"".join(bytes((kind,)) + sized(content) for kind, content in parts)
 
 
 def number(data: bytes, at: int) -> tuple[int, int]:
-    """A number, and where it ends."""
+    """Read an unsigned 32-bit LEB128 integer. Returns it and the offset after it."""
     value = 0
     for shift in range(0, 35, 7):
         byte = data[at]
@@ -42,17 +42,17 @@ def number(data: bytes, at: int) -> tuple[int, int]:
         value |= (byte & 0x7F) << shift
         if byte < 0x80 and value < 2**32:
             return value, at
-    raise ValueError("it has more than 32 bits")
+    raise ValueError("a LEB128 integer exceeds 32 bits")
 
 
 def text(data: bytes, at: int) -> tuple[str, int]:
-    """A name, and where it ends."""
+    """Read a length-prefixed name. Returns it and the offset after it."""
     size, at = number(data, at)
     return data[at : at + size].decode(), at + size
 
 
 def written(number: int) -> bytes:
-    """A number."""
+    """Encode an unsigned integer as LEB128."""
     found = bytearray()
     while number >= 0x80:
         found.append(number & 0x7F | 0x80)
@@ -61,5 +61,5 @@ def written(number: int) -> bytes:
 
 
 def sized(content: bytes) -> bytes:
-    """A text, or something else that begins with its size."""
+    """Prefix content with its length."""
     return written(len(content)) + content

@@ -1,8 +1,8 @@
-"""The child process in which a node compiles a module: WebAssembly on its standard input, native code on its output.
+"""The child process in which a node compiles a module. It reads WebAssembly from stdin and writes native code to stdout.
 
-A module of a few hundred kilobytes can take seconds, in one call that holds the interpreter, and a hostile one much longer. So
-it gets a process of its own, with low priority and limits of the operating system. An exit code of `UNFIT` means that the
-module is refused; the reason is on the standard error.
+Compiling a few hundred kilobytes can block the Python interpreter for seconds, and a malicious module can take much longer.
+Compilation therefore runs in a separate process with low priority and resource limits. The exit code `UNFIT` means that the
+module was rejected, and stderr has the reason.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ UNFIT: Final = 4
 
 
 def main() -> int:
-    """Compile what comes in. The argument is the format of its bundle."""
+    """Compile the module on stdin. The command-line argument is its bundle's format."""
     os.nice(NICENESS)
     resource.setrlimit(resource.RLIMIT_CPU, (CPU_SECONDS_MAX, CPU_SECONDS_MAX + 1))
     resource.setrlimit(resource.RLIMIT_DATA, (DATA_BYTES_MAX, DATA_BYTES_MAX))

@@ -1,10 +1,9 @@
-"""Components of WebAssembly: what JavaScript and Python are compiled to, together with their interpreters.
+"""WebAssembly components, which package JavaScript or Python code together with its interpreter.
 
-A component is made of several modules, and exports the one function of moot.wit. It has no imports: whoever builds it replaces
-clocks, files and other parts of WASI with functions that trap.
+A component consists of several modules and exports the single function in moot.wit. It has no imports: the build replaces
+clocks, files and the rest of WASI with stubs that trap.
 
-Invariant: each call has an instance of its own, which ends with it. A reused one would remember: the same call costs less the
-second time.
+Invariant: each call runs in a fresh instance. A reused instance would retain state, so a repeated call would cost less fuel.
 """
 
 from __future__ import annotations
@@ -20,26 +19,26 @@ from cluster.documents.wasm.guest import ANSWER_BYTES_MAX, Ended, UnfitModule
 from cluster.wasm.settings import ENGINE, NATIVE, Trapped, c, new_engine, wasmtime
 
 MEMORY_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of each memory."""
+"""The maximum size of each linear memory."""
 RESIDENT_BYTES: Final = 2 * 1024 * 1024
-"""As much as the interpreter of JavaScript touches in a small call."""
+"""The amount of memory that the JavaScript interpreter touches in a small call."""
 AT_ONCE: Final = 2
-"""Components that may have an instance at once. Documents run one command at a time, so one would do."""
+"""The maximum number of concurrent component instances. Documents run one command at a time, so one would suffice."""
 PARTS_MAX: Final = {"core_instances": 64, "memories": 4, "tables": 8}
-"""What one component may have of each."""
+"""The resource limits of one component."""
 HANDLE: Final = "handle"
 
 _SETTINGS: Final = "component 1"
-"""The number rises with each change of the engine's settings."""
+"""Increment the number whenever the engine's settings change."""
 NAME: Final = f"{ENGINE} {_SETTINGS}"
 
 _NO_FINALIZER: Final = ctypes.cast(0, ctypes.CFUNCTYPE(None, ctypes.c_void_p))
 _components: Final[Any] = import_module("wasmtime.component")
 _TRAP: Final = "wasm trap: "
 _UNREACHABLE: Final = "wasm `unreachable` instruction executed"
-"""Also what is left of WASI does this."""
+"""The WASI stubs also produce this trap."""
 _BUDGET_TRAPS: Final = ("all fuel consumed by WebAssembly", "call stack exhausted")
-"""How deep a recursion gets depends on the processor. So both are one outcome, whose steps are those of the whole budget."""
+"""The stack depth limit is processor-dependent, so both traps have the same outcome: the whole step budget is exhausted."""
 
 
 @functools.cache
@@ -52,12 +51,12 @@ def _engine() -> Any:
 
 @functools.cache
 def _linker() -> Any:
-    """It gives components what they import, which is nothing."""
+    """Return the linker, which provides no imports."""
     return _components.Linker(_engine())
 
 
 class Component:
-    """A compiled component."""
+    """A compiled WebAssembly component, which runs each call in a fresh instance."""
 
     __slots__ = ("_component", "_handle")
     engine = NAME
@@ -69,14 +68,14 @@ class Component:
 
     @classmethod
     def compile(cls, module: bytes) -> Component:
-        """Raises UnfitModule."""
+        """Compile and validate a component. Raises UnfitModule."""
         try:
             compiled = _components.Component(_engine(), module)
         except wasmtime.WasmtimeError as error:
             raise UnfitModule(" ".join(str(error).split())) from None
         if imported := list(compiled.type.imports(_engine())):
             raise UnfitModule(
-                f"it imports {', '.join(imported[:3])}, and nothing is given to components: build it without WASI"
+                f"the component imports {', '.join(imported[:3])}, but imports are not allowed: build it without WASI"
             )
         handle = getattr(compiled.type.exports(_engine()).get(HANDLE), "ty", None)
         text = _components.String()
@@ -85,16 +84,16 @@ class Component:
             or [kind for _, kind in handle.params] != [text]
             or handle.result != text
         ):
-            raise UnfitModule(f"it exports no {HANDLE}: func(call: string) -> string")
+            raise UnfitModule(f"the component must export {HANDLE}: func(call: string) -> string")
         return cls(compiled)
 
     @classmethod
     def load(cls, native: bytes) -> Component:
-        """Raises WasmtimeError."""
+        """Load a component from native code. Raises WasmtimeError."""
         return cls(_components.Component.deserialize(_engine(), native))
 
     def native(self) -> bytes:
-        """The component as code of this processor."""
+        """Serialize the component's native code."""
         return bytes(self._component.serialize())
 
     def call(self, request: bytes, fuel: int) -> Ended:
@@ -117,7 +116,7 @@ class Component:
             c.wasmtime_store_delete(store)
 
     def _answer(self, context: Any, request: bytes) -> bytes:
-        """Make an instance, give it the request, and copy its answer. Raises Trapped or Fault."""
+        """Instantiate the component, call it, and copy its response. Raises Trapped or Fault."""
         instance = c.wasmtime_component_instance_t()
         made = c.wasmtime_component_linker_instantiate(_linker().ptr(), context, self._component.ptr(), byref(instance))
         if made:
@@ -138,14 +137,14 @@ class Component:
 
 
 def _raise(pointer: Any, *, begins: bool) -> None:
-    """Raise what an error of wasmtime means. begins: an instance could not be made.
+    """Translate a wasmtime error to Trapped or Fault. begins: whether it occurred during instantiation.
 
-    Traps have no code here, only a text that ends with their cause. While an instance is made, everything else is the engine's
-    fault: no free slot, or memory that cannot be mapped. Later it is the component's, as when its answer is not in its memory.
+    This API reports traps only as a message that ends with the cause. During instantiation, any other error is an engine fault,
+    such as no free slot or a failed memory mapping. Afterwards it is the component's fault, such as an out-of-bounds response.
     """
     text = str(wasmtime.WasmtimeError._from_ptr(pointer)).strip()
     _, trap, cause = text.rpartition(_TRAP)
     if begins and not trap:
         raise Fault(f"wasmtime: {text}")
-    more = "; it may have asked for a clock, a file or the network" if cause == _UNREACHABLE else ""
+    more = "; the component may have tried to access a clock, a file or the network" if cause == _UNREACHABLE else ""
     raise Trapped(trap + cause + more, "steps" if trap and cause in _BUDGET_TRAPS else "")

@@ -1,8 +1,8 @@
-"""Compiles the modules of documents, and loads what was compiled. See documents/wasm/guest.py.
+"""Compiles the modules of documents and loads precompiled ones. See documents/wasm/guest.py.
 
-A file of WebAssembly is a core module or a component, as its first bytes say. Everything else is a program for the interpreter.
+The first bytes of a WebAssembly binary identify it as a core module or a component. Any other file is a JavaScript program.
 
-format: that of the module's bundle. It says which interpreter that is.
+The parameter `format` is the format of the module's bundle, which selects the JavaScript interpreter.
 """
 
 from __future__ import annotations
@@ -25,16 +25,17 @@ _NAME_BYTES: Final = 32
 
 
 def _kind_of(module: bytes) -> type[CoreModule | Component]:
-    """Raises UnfitModule."""
+    """Identify a binary as a core module or a component. Raises UnfitModule."""
     kind = _KINDS.get(module[:8])
     if kind is None:
-        raise UnfitModule("it is neither a core module nor a component of WebAssembly")
+        raise UnfitModule("the file is neither a WebAssembly core module nor a component")
     return kind
 
 
 def native_name(module: bytes, format: int = SEMANTICS) -> str:
-    """A name for its native code, which changes when `native` gives other code. Programs have that of their interpreter. Raises
-    UnfitModule.
+    """Return the cache key for a module's native code, which changes whenever that code would. Raises UnfitModule.
+
+    Programs use the key of their interpreter.
     """
     if is_program(module):
         return hashlib.blake2b(JavaScript.cache_key(format).encode(), digest_size=_NAME_BYTES).hexdigest()
@@ -47,8 +48,10 @@ def compile_module(module: bytes, format: int = SEMANTICS) -> Compiled:
 
 
 def load_native(module: bytes, native: bytes, format: int = SEMANTICS) -> Compiled:
-    """A module from the code that its `native` gave. That code runs as it is, so it must come from this machine, and unharmed.
-    Raises ValueError if it is for another engine or processor, and UnfitModule.
+    """Load a module from the output of its `native` method.
+
+    That code runs unchecked, so it must be intact and come from this machine. Raises ValueError if it was built for another
+    engine or processor, or UnfitModule.
     """
     try:
         return JavaScript.load(module, native, format) if is_program(module) else _kind_of(module).load(native)

@@ -1,8 +1,8 @@
-"""One instance of a core module, in a store of its own.
+"""One instance of a core module, in its own wasmtime store.
 
-A call of a small document takes about as long as ten calls of wasmtime's C interface. So these functions take and give plain
-numbers: the classes of its Python package make objects of all values, and look up their types again each time. What
-each call needs is bound to its arguments, which ctypes converts only once then.
+A call into a small document takes about as long as ten calls to wasmtime's C API. This module therefore passes raw integers
+instead of using the Python bindings, which wrap every value in an object and look up its type on each call. Functions on the
+hot path are bound to their arguments in advance, so ctypes converts them only once.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from cluster.wasm.settings import TABLE_ELEMENTS_MAX, Trapped, c, wasmtime
 MEMORY_BYTES_MAX: Final = 16 * 1024 * 1024
 
 _BUDGET_TRAPS: Final = (wasmtime.TrapCode.OUT_OF_FUEL, wasmtime.TrapCode.STACK_OVERFLOW)
-"""How deep a recursion gets depends on the processor. So both are one outcome, whose steps are those of the whole budget."""
+"""The stack depth limit is processor-dependent, so both traps have the same outcome: the whole step budget is exhausted."""
 _PAIR: Final = Struct("<II")
-"""Address and length of the answer."""
+"""The address and length of the response."""
 
 
 class _Room(ctypes.Structure):
-    """What wasmtime writes, and the arguments of functions: 16 bytes for each."""
+    """A scratch buffer for wasmtime's output parameters and for guest function arguments, which take 16 bytes each."""
 
     _fields_ = (
         ("instance", c.wasmtime_instance_t),
@@ -42,7 +42,7 @@ class _Room(ctypes.Structure):
 
 
 ITEM: Final = c.wasmtime_extern_t.of.offset
-"""Where an export has its function, memory or global."""
+"""The offset of the function, memory or global within a wasmtime_extern_t."""
 MEMORY: Final = _Room.memory.offset + ITEM
 _ALLOCATE: Final = _Room.allocate.offset + ITEM
 _HANDLE: Final = _Room.handle.offset + ITEM
@@ -58,14 +58,14 @@ def c_function(library: Any, name: str, result: Any, *given: Any) -> Any:
 
 
 def _binder(library: Any, name: str, result: Any) -> Callable[..., Callable[[], Any]]:
-    """What binds a function to its arguments, which are addresses or sizes."""
-    found = library[f"wasmtime_{name}"]  # another object than `c_function` has: it checks no types
+    """Return a function that binds a C function to its arguments, which must be addresses or sizes."""
+    found = library[f"wasmtime_{name}"]  # a separate object from `c_function`'s, without argument type checks
     found.restype = result
     return lambda *given: partial(found, *map(c_void_p.from_param, given))
 
 
 _runs: Final = ctypes.CDLL(str(c.filename))
-"""For functions that run the guest: other threads go on meanwhile."""
+"""For functions that run guest code. CDLL releases the GIL, so other threads can run."""
 quick: Final = ctypes.PyDLL(str(c.filename))
 _P: Final = c_void_p
 
@@ -85,12 +85,13 @@ bind_global_set: Final = _binder(quick, "global_set", _P)
 
 
 class Instance:
-    """A store that ends with this object, and the instance in it.
+    """An instance of a WebAssembly core module and its wasmtime store, which is freed with this object.
 
-    engine, module: addresses of wasmtime's objects, which live longer.
-    memory: what the guest can reach, which is at `address` in this process. None until the instance is made.
-    begun: the fuel of the start function, if the instance began before its call.
-    pages_max: how many pages of the memory may be written if it is to be kept.
+    engine, module: the addresses of wasmtime objects that must outlive it.
+    memory: the guest's linear memory.
+    address: the address of that memory in this process, or None before instantiation.
+    begun: the fuel that the start function used, if the module was instantiated ahead of its call.
+    pages_max: the maximum number of dirty pages with which it can be reused.
     """
 
     __slots__ = (
@@ -119,14 +120,14 @@ class Instance:
             _store_delete(self._store)
 
     def begin(self, fuel: int) -> None:
-        """Make the instance before its first call. Raises Trapped or Fault."""
+        """Instantiate the module ahead of its first call. Raises Trapped or Fault."""
         set_fuel(self.context, fuel)
         self._make()
         self._get_fuel()
         self.begun = fuel - self._room.fuel
 
     def call(self, request: bytes, fuel: int) -> Ended:
-        """See Guest. More fuel than `begun` is needed. An instance that has raised something is gone."""
+        """See Guest. `fuel` must exceed `begun`. If this raises, the instance is destroyed."""
         set_fuel(self.context, fuel - self.begun)
         answer, trap, limit = b"", "", ""
         try:
@@ -138,7 +139,7 @@ class Instance:
         except Trapped as error:
             trap, limit = "" if error.limit else str(error), error.limit
         except BaseException:
-            # The traceback may hold this object until the garbage is collected, and the engine has few slots.
+            # Free the store now: the traceback may keep this object alive, and the engine has few slots.
             self.memory.release()
             _store_delete(self._store)
             self._store = None
@@ -152,11 +153,11 @@ class Instance:
         assert found, "the module was checked when it was compiled"
 
     def has_grown(self) -> bool:
-        """Whether the guest has asked for more memory than it began with."""
+        """Whether the guest has grown its memory since instantiation."""
         return self._memory_size() != self._size  # type: ignore[no-any-return]
 
     def _bound(self, function: int, arguments: int) -> Callable[[], Any]:
-        """What calls a function of the guest with so many of `_values`. It returns the address of an error, or None."""
+        """Bind a guest function to its number of arguments in `_values`. The result returns an error's address, or None."""
         return _bind_call(self.context, function, self._at + _VALUES, arguments, self._at + _TRAP)
 
     def _make(self) -> None:
@@ -171,17 +172,20 @@ class Instance:
         self._size = len(self.memory)
 
     def _imports(self) -> tuple[int | None, int]:
-        """Where what the module imports is, and how many there are. Only the interpreter has one (interpreter.py)."""
+        """Return the address and number of the module's imports. Only the interpreter has one (interpreter.py)."""
         return None, 0
 
     def _look(self) -> None:
-        """It may have grown. It never moves, because its slot has room for the largest memory."""
+        """Refresh `memory`, which may have grown. It never moves, because its slot is reserved at the maximum size."""
         self.address = _memory_data(self.context, self._at + MEMORY) or 0
         size = self._memory_size()
         self.memory = memoryview((ctypes.c_char * size).from_address(self.address)).cast("B")
 
     def _answer(self, request: bytes) -> bytes:
-        """Give it the request, and copy its answer: one byte more than is allowed, if it is too long."""
+        """Pass the request to the guest and copy its response.
+
+        An oversized response is truncated to one byte over the limit.
+        """
         room, values, memory, size = self._room, self._values, self.memory, len(request)
         values[0] = values[4] = 0
         values[8], values[12] = 1, size
@@ -203,18 +207,18 @@ class Instance:
         return memory[start : start + (size if size <= ANSWER_BYTES_MAX else ANSWER_BYTES_MAX + 1)].tobytes()
 
     def _grown(self, start: int, size: int, said_by: str) -> memoryview:
-        """The memory as it is now, if it has this part."""
+        """Refresh and return `memory`. Raises Trapped if the range is still out of bounds."""
         self._look()
         if start + size > len(self.memory):
-            raise Trapped(f"{said_by} names {size} bytes at {start}, which are not in its memory")
+            raise Trapped(f"{said_by} refers to {size} bytes at {start}, which are outside its memory")
         return self.memory
 
     def _fail(self, error: int | None) -> Never:
-        """Errors that are no traps are the engine's: no free slot, or memory that cannot be mapped."""
+        """Raise Trapped for a trap, or Fault for an engine error such as no free slot or a failed memory mapping."""
         if error:
             raise Fault(f"wasmtime: {wasmtime.WasmtimeError._from_ptr(_pointer(error, c.wasmtime_error_t))}")
         trap = wasmtime.Trap._from_ptr(_pointer(self._room.trap, c.wasm_trap_t))
-        self._room.trap = None  # that object frees it
+        self._room.trap = None  # `trap` now owns the pointer
         raise Trapped(str(trap).strip(), "steps" if trap.trap_code in _BUDGET_TRAPS else "")
 
 

@@ -1,7 +1,7 @@
-"""Programs: modules that are texts in JavaScript. One interpreter runs all of them; `interpreters` has it.
+"""Runs JavaScript programs in a shared interpreter, whose binaries are in `interpreters`.
 
-The text runs once, when a node loads it, and its value is the function that answers requests. Every call begins with what the
-text has left in the memory. So nothing that a call changes, not even `Object.prototype`, is there in the next one.
+A program's source is evaluated once when a node loads it, and its value is the function that handles requests. Every call
+starts from a snapshot of the memory after that evaluation, so no change survives a call, not even one to `Object.prototype`.
 """
 
 from __future__ import annotations
@@ -19,25 +19,31 @@ from cluster.wasm.program_instance import OnRead, ProgramInstance, Reads
 from cluster.wasm.settings import Trapped, wasmtime
 
 INTERPRETERS: Final = {3: "quickjs-4d8bbc2d"}
-"""By the first format of bundles that each runs. Their names are their hashes, because a replay takes equal steps for ever."""
+"""The interpreters, by the first bundle format that uses each.
+
+They are named by hash because replay must always cost the same.
+"""
 START_STEPS_MAX: Final = 1_000_000
-"""For the text of a program: enough for a megabyte with the packages that are in it. No document pays for them."""
+"""The step budget for evaluating a program, enough for a megabyte including its packages. No document is charged for it."""
 
 _modules: Final[dict[str, Any]] = {}
-"""Compiled interpreters by their names."""
+"""The compiled interpreters, by name."""
 
 
 class JavaScript(Program):
-    """See documents/wasm/guest.py. module: the interpreter's native code, which all programs share."""
+    """A JavaScript program that runs in a QuickJS interpreter compiled to WebAssembly. Implements `Program`.
+
+    module: the compiled interpreter, which all programs share.
+    """
 
     __slots__ = ("_instances", "_module", "_reads", "engine")
 
     def __init__(self, text: bytes, interpreter: str, module: Any) -> None:
-        """Raises UnfitModule if the text does not run."""
+        """Evaluate the program's source. Raises UnfitModule if that fails."""
         try:
             text.decode()
         except UnicodeDecodeError:
-            raise UnfitModule("it is neither WebAssembly nor a text in JavaScript") from None
+            raise UnfitModule("the file is neither WebAssembly nor UTF-8 JavaScript source") from None
         self.engine = f"{CoreModule.engine} {interpreter}"
         self._module = module
         self._reads = Reads()
@@ -49,18 +55,18 @@ class JavaScript(Program):
                 text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP
             )
         except Trapped as error:
-            told = f"it takes more than {START_STEPS_MAX} steps, or calls itself too often" if error.limit else error
-            raise UnfitModule(f"it does not run: {told}") from None
+            told = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else error
+            raise UnfitModule(f"the program failed to start: {told}") from None
         self._instances = Instances(core_engine(), module, globals, partial(new, left=left))
 
     @staticmethod
     def cache_key(format: int) -> str:
-        """Names the native code of the interpreter. Raises UnfitModule."""
+        """Return the cache key for the interpreter's native code. Raises UnfitModule."""
         return f"{CoreModule.cache_key} {_interpreter_for(format)}"
 
     @classmethod
     def compile(cls, text: bytes, format: int) -> JavaScript:
-        """Raises UnfitModule."""
+        """Load a program, compiling the interpreter if necessary. Raises UnfitModule."""
         name = _interpreter_for(format)
         if name not in _modules:
             _modules[name] = compiled_module(interpreter(name))
@@ -68,14 +74,14 @@ class JavaScript(Program):
 
     @classmethod
     def load(cls, text: bytes, native: bytes, format: int) -> JavaScript:
-        """Raises UnfitModule or WasmtimeError."""
+        """Load a program with the interpreter's native code. Raises UnfitModule or WasmtimeError."""
         name = _interpreter_for(format)
         if name not in _modules:
             _modules[name] = wasmtime.Module.deserialize(core_engine(), native)
         return cls(text, name, _modules[name])
 
     def native(self) -> bytes:
-        """The interpreter as code of this processor."""
+        """Serialize the interpreter's native code."""
         return bytes(self._module.serialize())
 
     def call(self, request: bytes, fuel: int, read: ReadState) -> Ended:
@@ -85,14 +91,14 @@ class JavaScript(Program):
 
 
 def interpreter(name: str) -> bytes:
-    """An interpreter, as WebAssembly."""
+    """Return an interpreter's WebAssembly binary."""
     packed = (files(__package__) / "interpreters" / f"{name}.wasm.zst").read_bytes()
     return zstandard.ZstdDecompressor().decompress(packed)
 
 
 def _interpreter_for(format: int) -> str:
-    """Raises UnfitModule."""
+    """Return the name of the interpreter for a bundle format. Raises UnfitModule if it has none."""
     first = max((first for first in INTERPRETERS if first <= format), default=None)
     if first is None:
-        raise UnfitModule("it is neither a core module nor a component of WebAssembly")
+        raise UnfitModule("the file is neither a WebAssembly core module nor a component")
     return INTERPRETERS[first]

@@ -1,13 +1,13 @@
-"""Calls a core module, and keeps the instance for the next call: making one takes several times as long as a small call.
+"""Calls a core module and caches its instance, because instantiation takes several times as long as a small call.
 
-Invariant: when a call begins, memory, globals, tables and segments are those of a fresh instance, and the fuel that it reports
-has that of the start function in it. So a call ends equally on all nodes, whatever each of them has kept.
+Invariant: at the start of a call, the memory, globals, tables and segments equal those of a fresh instance, and the reported
+fuel includes the start function's. A call therefore has the same outcome on all nodes, regardless of their caches.
 
-- After a call, written pages of the memory are written back (pages.py), and so are the globals (reusable.py).
-- Modules that could change tables or segments have a fresh instance for each call.
-- An instance is dropped after a trap, which may have left anything, and when its memory has grown, because it cannot shrink.
-  The next one is kept when a call in a fresh instance has ended without either.
-- Of a thousand calls, one is made in a fresh instance too. If they end differently, the module keeps no instance any more.
+- After a call, the dirty memory pages (pages.py) and the globals (reusable.py) are reset.
+- Modules that could modify tables or segments get a fresh instance for each call.
+- An instance is dropped after a trap, which may leave it in any state, and after its memory grows, because memory cannot
+  shrink. Caching resumes once a call in a fresh instance has done neither.
+- One call in a thousand is repeated in a fresh instance. If the outcomes differ, caching is disabled for the module.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from cluster.wasm.reusable import GLOBAL
 from cluster.wasm.settings import Trapped, c
 
 KEPT_MAX: Final = 120
-"""Instances of all modules. Each has a slot of the engine. Those of small modules in C and Rust take 10 to 30 KiB."""
+"""The maximum number of cached instances, each of which occupies an engine slot. A small C or Rust one takes 10 to 30 KiB."""
 KEPT_PAGES_MAX: Final = 16 * 1024
-"""Written pages of all of them: 128 MiB, because what a page had at first is kept, too."""
+"""The maximum total number of dirty pages in cached instances. This is 128 MiB, including each page's original content."""
 UNUSED_CALLS: Final = 10_000
-"""An instance gives way to another one when so many calls did not need it. If it did so at once, and more modules were in use
-than are kept, each call would make an instance to keep. That takes several times as long as a fresh one.
+"""An instance can be evicted only after this many calls have not used it. Otherwise, with more active modules than cache slots,
+every call would create a cacheable instance, which takes several times as long as a plain one.
 """
 COMPARED_EVERY: Final = 1000
 
@@ -42,10 +42,11 @@ _calls: Final = itertools.count()
 
 
 class Instances:
-    """Those of one module. engine, module: wasmtime's objects.
+    """The instance cache of one WebAssembly module. It runs each call in the cached instance if possible, or in a fresh one.
 
-    globals: how many mutable ones the module exports. None if its instances cannot be used again.
-    new: makes one that has not begun, by the addresses of engine and module.
+    engine, module: the wasmtime objects.
+    globals: the number of mutable globals that the module exports, or None if its instances cannot be reused.
+    new: creates an uninstantiated Instance from the addresses of the engine and module.
     """
 
     __slots__ = (
@@ -59,15 +60,15 @@ class Instances:
         self._addresses = address_of(engine), address_of(module)
         self._globals = globals if pages_are_known() else None
         self._fits = self._globals is not None
-        """Whether the instance of the last call could be used again."""
+        """Whether the instance of the last call was reusable."""
         self._kept: list[_Kept] = []
-        """At most one. A call takes it out, so that no other thread has it."""
+        """At most one instance. A call removes it, so that no other thread can use it concurrently."""
         self._pages = 0
-        """How many its kept instance has written."""
+        """The number of dirty pages in the cached instance."""
         self._used = 0
-        """Its last call, of those of all modules."""
+        """The global sequence number of this module's last call."""
         self._waits = 0
-        """Until this call there is no room for its instance."""
+        """The call number before which the cache has no space for this module's instance."""
 
     def call(self, request: bytes, fuel: int) -> Ended:
         """See Guest."""
@@ -81,7 +82,7 @@ class Instances:
             fresh = self._new_instance(*self._addresses).call(request, fuel)
             if ended != fresh:
                 logger.error(
-                    "a kept instance of a WebAssembly module answered otherwise than a fresh one: it is not used again",
+                    "a cached WebAssembly instance diverged from a fresh one: disabling instance reuse for this module",
                     log_event("wasm_instance_differs"),
                 )
                 self._globals, self._fits = None, False
@@ -97,7 +98,7 @@ class Instances:
         return ended
 
     def _new(self, fuel: int) -> _Kept | None:
-        """An instance to keep, if there is room."""
+        """Create a reusable instance, if the cache has space."""
         assert self._globals is not None, "it fits"
         if not self._has_room(self._pages):
             return None
@@ -108,7 +109,7 @@ class Instances:
             return None
 
     def _has_room(self, pages: int) -> bool:
-        """Whether an instance with so many written pages may be kept. Those go for it that were not used for long."""
+        """Whether an instance with this many dirty pages can be cached. Evicts long-unused instances to make space."""
         self._pages = pages
         others = sorted((each for each in _keeping if each._kept and each is not self), key=attrgetter("_used"), reverse=True)
         pages += sum(each._pages for each in others)
@@ -123,13 +124,17 @@ class Instances:
 
 
 _keeping: Final[WeakSet[Instances]] = WeakSet()
-"""Those that have kept an instance, and may still have it."""
+"""The modules that may have a cached instance."""
 
 
 class _Kept:
-    """A new instance, which begins here. Raises Trapped, TooManyPages or OSError.
+    """A reusable WebAssembly instance, which resets its memory and globals after each call.
 
-    globals: how many are set back. fuel: for the start function. calls: those that were not compared. pages: of its memory.
+    The constructor instantiates the module, and raises Trapped, TooManyPages or OSError.
+    globals: the number of globals to reset.
+    fuel: the fuel for the start function.
+    calls: the number of calls since the last comparison with a fresh instance.
+    pages: the dirty page tracker for its memory.
     """
 
     __slots__ = ("_instance", "_resets", "_room", "begun", "calls", "pages")
@@ -150,7 +155,7 @@ class _Kept:
             self._resets.append(bind_global_set(instance.context, item, value))
 
     def call(self, request: bytes, fuel: int) -> tuple[Ended, bool]:
-        """How it ended, and whether the instance is as it was."""
+        """Run a call. Returns its outcome, and whether the instance was reset and can be reused."""
         self.calls += 1
         instance = self._instance
         ended = instance.call(request, fuel)
@@ -166,7 +171,7 @@ class _Kept:
 
 
 def address_of(owner: Any) -> int:
-    """Where an object of wasmtime is."""
+    """Return the address of a wasmtime object."""
     found = ctypes.cast(owner.ptr(), ctypes.c_void_p).value
     assert found, "it is alive"
     return found

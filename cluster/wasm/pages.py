@@ -1,9 +1,9 @@
-"""Makes a memory again what it was: finds the pages that were written, and writes back what was in them.
+"""Resets a linear memory by finding its dirty pages and restoring their original content.
 
-The kernel tells which: a written page is present or swapped out, and belongs to no file. What nobody has written is a part of
-the module's file, or zeros, and the kernel gives it again when the page is discarded. So only written pages are copied.
+The kernel's pagemap identifies dirty pages: they are present or swapped out, and not file-backed. A clean page maps the
+module's file or zeros, and the kernel restores it when the page is discarded. Only dirty pages therefore need to be copied.
 
-The first write to a page is a page fault. So the kernel is asked only if this thread had one since it was asked last.
+The first write to a page causes a page fault, so the pagemap is read again only if this thread's fault count has changed.
 """
 
 from __future__ import annotations
@@ -16,51 +16,51 @@ import threading
 from typing import Final
 
 PAGES_MAX: Final = 1024
-"""Written pages of a memory that began without many. With more, a new instance is as fast."""
+"""The default limit on dirty pages. Beyond it, creating a new instance is as fast as a reset."""
 PAGE: Final = mmap.PAGESIZE
 _PAGEMAP: Final = "/proc/self/pagemap"
 _ENTRY_BYTES: Final = 8
 _IS_WRITTEN: Final = bytes(highest >> 5 not in (0b000, 0b101) for highest in range(256))
-"""By the highest byte of a page's entry, which begins with the bits: present, swapped out, of a file."""
+"""Indexed by the top byte of a pagemap entry, whose highest bits are: present, swapped, file-backed."""
 _DISCARD: Final = 4
 _NO_HUGE_PAGES: Final = 15
-"""Advice of madvise(2)."""
+"""Advice values for madvise(2)."""
 _THIS_THREAD: Final = 1
 _USAGE_FIELDS, _MINOR, _MAJOR = 18, 8, 9
-"""Of getrusage(2), whose answer has 64 bits for each field."""
+"""The number of 64-bit fields in the result of getrusage(2), and the indexes of the page fault counts."""
 
 
 class TooManyPages(Exception):
-    """More were written than may be."""
+    """Raised when an instance's memory has too many dirty pages to be worth resetting."""
 
 
 class Pages:
-    """The pages of a memory at an address of this process. Where `pages_are_known` is false, this does not work.
+    """A dirty page tracker that resets a memory region to its initial content. It works only if `pages_are_known()` is true.
 
-    most: how many may be written. Raises TooManyPages, as `restore` does.
+    most: the maximum number of dirty pages. Beyond it, the constructor and `restore` raise TooManyPages.
     """
 
     __slots__ = ("_address", "_faults", "_first", "_memory", "_most", "_runs", "_written", "count")
     count: int
-    """How many are written back."""
+    """The number of pages that each reset restores."""
     _faults: tuple[object, int, int]
-    """When the pages in `_written` were looked at."""
+    """The page fault counts when `_written` was last known to be current."""
     _written: bytes
 
     def __init__(self, memory: memoryview, address: int, most: int = PAGES_MAX) -> None:
         self._memory, self._address, self._most = memory, address, most
-        _advise(address, len(memory), _NO_HUGE_PAGES)  # in one of them, 512 pages are written together
+        _advise(address, len(memory), _NO_HUGE_PAGES)  # a write to a huge page would dirty 512 pages
         now = {page: self._content(page) for page in self._written_pages(self._look())}
         self._discard_all()
         self._first = {page: content for page, content in now.items() if content != self._content(page)}
-        """What pages had at first, if they were written since or differ from the file."""
-        self._discard_all()  # those that were only read
+        """The initial content of each page that has been written since or differs from the file."""
+        self._discard_all()  # drop the pages that were only read
         self._write_first()
 
     def restore(self) -> None:
-        """Let the memory be what it was at first."""
+        """Reset the memory to its initial content."""
         faults = _faults()
-        if faults == self._faults or (written := self._look()) == self._written:  # mostly, calls write the same pages
+        if faults == self._faults or (written := self._look()) == self._written:  # most calls write the same pages
             self._faults = faults
             for place, content in self._runs:
                 self._memory[place] = content
@@ -72,7 +72,7 @@ class Pages:
         self._write_first()
 
     def _look(self) -> bytes:
-        """A byte for each page: 1 if it was written."""
+        """Return one byte per page, which is 1 if the page is dirty."""
         count, first = len(self._memory) // PAGE, self._address // PAGE
         entries = os.pread(_pagemap(), count * _ENTRY_BYTES, first * _ENTRY_BYTES)
         return entries[_ENTRY_BYTES - 1 :: _ENTRY_BYTES].translate(_IS_WRITTEN)
@@ -89,7 +89,7 @@ class Pages:
         _advise(self._address, len(self._memory), _DISCARD)
 
     def _write_first(self) -> None:
-        """Write back all pages, and neighbours together from now on."""
+        """Restore all saved pages, and merge adjacent ones into runs for later resets."""
         self.count = len(self._first)
         runs: list[list[int]] = []
         for page in sorted(self._first):
@@ -106,9 +106,10 @@ class Pages:
 
 @functools.cache
 def pages_are_known() -> bool:
-    """Whether this kernel tells which pages were written. It is tried, because emulated ones may tell nonsense."""
+    """Whether the kernel reports dirty pages correctly. This runs a test, because emulated kernels may report wrong data."""
     try:
-        file = ctypes.CDLL(None).memfd_create(b"moot", 0)  # `os` lacks it in builds for old systems, as in conda-forge's
+        # `os.memfd_create` is missing from builds for old systems, such as conda-forge's
+        file = ctypes.CDLL(None).memfd_create(b"moot", 0)
         if file < 0:
             return False
         try:
@@ -127,7 +128,10 @@ def pages_are_known() -> bool:
 
 
 class _Thread(threading.local):
-    """This thread. known: something that no other one has, also later; room for the kernel's answer, and its address."""
+    """Thread-local state for counting page faults.
+
+    known: a token that is unique to this thread, the buffer for getrusage(2), and the buffer's address.
+    """
 
     def __init__(self) -> None:
         usage = (ctypes.c_int64 * _USAGE_FIELDS)()
@@ -135,7 +139,7 @@ class _Thread(threading.local):
 
 
 def _faults() -> tuple[object, int, int]:
-    """Changes when this thread has a page fault, and is never that of another thread."""
+    """Return a value that changes on each page fault of this thread, and never equals another thread's value."""
     me, usage, address = _thread.known
     _getrusage(_THIS_THREAD, address)
     return me, usage[_MINOR], usage[_MAJOR]
@@ -147,7 +151,7 @@ def _pagemap() -> int:
 
 
 def _forget_process() -> None:
-    """What the kernel tells of a process is true of that process alone, also after a fork."""
+    """Reset the cached state after a fork, because the pagemap and fault counts belong to the parent process."""
     _thread.__init__()  # type: ignore[misc]
     if _pagemap.cache_info().currsize:
         os.close(_pagemap())
@@ -163,7 +167,7 @@ _madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
 
 def _advise(address: int, size: int, advice: int) -> None:
-    """Raises OSError. Kernels without huge pages refuse that advice, and need none."""
+    """Call madvise(2). Raises OSError, except for _NO_HUGE_PAGES, which kernels without huge pages reject and do not need."""
     if _madvise(address, size, advice) and advice != _NO_HUGE_PAGES:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

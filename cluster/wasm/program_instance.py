@@ -1,9 +1,9 @@
-"""An instance of the interpreter that has run the text of a program.
+"""An instance of the JavaScript interpreter that has evaluated a program.
 
-A program reads the document's state while it runs, by the one import of the interpreter: deploy/interpreter/program.wit. That
-goes through wasmtime's C interface, as in instance.py.
+A running program reads the document's state through the interpreter's only import (deploy/interpreter/program.wit). The import
+uses wasmtime's C API, as in instance.py.
 
-Invariant: a read pays with the fuel of its call. So a call ends equally on all nodes, as kept.py says.
+Invariant: a read is charged to the fuel of its call, so a call has the same outcome on all nodes (see kept.py).
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ from cluster.wasm.reusable import GLOBAL
 from cluster.wasm.settings import Trapped, c, wasmtime
 
 LEFT_BYTES_MAX: Final = 8 * 1024 * 1024
-"""What the text of a program may leave in the memory, because a node keeps that for each one."""
+"""The maximum size of a program's memory snapshot, which a node retains for every loaded program."""
 
 _PART: Final = 4096
-"""What was changed is kept in parts of this size, on all machines: pages of the kernel may be larger."""
+"""The granularity of the snapshot. It is fixed, because the kernel's page size varies between machines."""
 _MEMORY_UNIT: Final = 64 * 1024
-"""By which memories of WebAssembly grow."""
+"""The WebAssembly page size, by which memories grow."""
 _TEXT: Final = Struct("<II")
-"""Address and length."""
+"""The address and length of a string."""
 _Arguments: Final = c_uint32 * 20
 _FIELD, _KEY, _ANSWER = 0, 8, 16
-"""Where a read has two texts, as address and length, and the address for those of the answer. Each number takes four places."""
+"""The offsets of a read's arguments: two (address, length) strings and the result pointer. Each value takes four elements."""
 _READ_TYPE: Final = wasmtime.FuncType([wasmtime.ValType.i32()] * 5, [])
 _READ_FAILED: Final = wasmtime.TrapCode.INTERRUPT.value
-"""The trap of a read that raised something: see `Reads.error`."""
-_TRAPPED: Final = "it asked for the time or something else that only a machine has, or its answer is no Unicode text"
-"""What is wrong in JavaScript is an error there. So these are the traps that are left."""
+"""The trap code for a read that raised an exception (see `Reads.error`)."""
+_TRAPPED: Final = "the program accessed the clock or another host resource, or its response is not valid Unicode"
+"""JavaScript errors become exceptions inside the guest, so these are the only remaining causes of a trap."""
 
 OnRead: Final = ctypes.CFUNCTYPE(c_size_t, c_void_p, c_void_p, c_void_p, c_size_t)
 _func_new: Final = c_function(quick, "func_new_unchecked", None, c_void_p, c_void_p, OnRead, c_void_p, c_void_p, c_void_p)
@@ -44,9 +44,11 @@ _memory_grow: Final = c_function(quick, "memory_grow", c_void_p, c_void_p, c_voi
 
 
 class Left(NamedTuple):
-    """What the text of a program has left in an instance: how it differs from a new one.
+    """A snapshot of the JavaScript interpreter after it has evaluated a program, as a diff from a fresh instance.
 
-    size: of the memory. parts: what was changed there. globals: the values of the mutable ones.
+    size: the size of the memory.
+    parts: the changed memory ranges and their content.
+    globals: the values of the mutable globals.
     """
 
     size: int
@@ -55,9 +57,11 @@ class Left(NamedTuple):
 
 
 class Reads:
-    """What the running call of a program reads of the state. Documents run one command at a time.
+    """The host callback through which a running JavaScript program reads document state.
 
-    instance: the one that runs. error: what `read` has raised.
+    One object per program suffices, because documents run one command at a time.
+    instance: the running instance.
+    error: the exception that `read` raised.
     """
 
     __slots__ = ("error", "instance", "read")
@@ -68,7 +72,7 @@ class Reads:
         self.error: BaseException | None = None
 
     def on_read(self, environment: int, caller: int, arguments: int, count: int) -> int:
-        """wasmtime calls this. Returns the address of a trap, or 0. An exception would get lost in there."""
+        """The wasmtime callback. Returns the address of a trap, or 0. Exceptions are saved because they cannot cross into C."""
         assert self.instance is not None, "it runs"
         try:
             self.instance.answer_read(self.read, _Arguments.from_address(arguments))
@@ -79,11 +83,14 @@ class Reads:
 
 
 def _too_early(field: str, key: str) -> tuple[bytes, int]:
-    raise Unreadable("it reads the state before its first call, when there is no document")
+    raise Unreadable("the state cannot be read at startup, because there is no document yet")
 
 
 class ProgramInstance(Instance):
-    """See the module. left: None for the first instance, which runs the text. Others begin with what it left there."""
+    """An instance of the JavaScript interpreter with one program loaded.
+
+    left: the snapshot to start from, or None for the first instance, which evaluates the program.
+    """
 
     __slots__ = ("_import", "_left", "_on_read", "_reads")
     pages_max = PAGES_MAX + LEFT_BYTES_MAX // PAGE
@@ -91,11 +98,11 @@ class ProgramInstance(Instance):
     def __init__(self, engine: int, module: int, reads: Reads, on_read: Any, left: Left | None = None) -> None:
         super().__init__(engine, module)
         self._reads, self._on_read, self._left = reads, on_read, left
-        self._import = c.wasmtime_extern_t()  # of kind 0, a function
+        self._import = c.wasmtime_extern_t()  # kind 0 is a function
         _func_new(self.context, _READ_TYPE.ptr(), on_read, None, None, addressof(self._import) + ITEM)
 
     def run(self, text: bytes, globals: int, fuel: int) -> Left:
-        """Run the text of a program. globals: how many mutable ones there are. Raises Trapped."""
+        """Evaluate a program and return the snapshot. globals: the number of mutable globals. Raises Trapped."""
         self.begin(fuel)
         before = bytes(self.memory)
         if problem := self._answer(text):
@@ -109,14 +116,14 @@ class ProgramInstance(Instance):
             if now != (before[place] or bytes(_PART)):
                 parts.append((place, now))
         if len(parts) * _PART > LEFT_BYTES_MAX:
-            raise Trapped(f"it leaves more than {LEFT_BYTES_MAX >> 20} MiB in the memory")
+            raise Trapped(f"it uses more than {LEFT_BYTES_MAX >> 20} MiB of memory at startup")
         values = (c.wasmtime_val_t * globals)()
         for value, item in zip(values, self._globals(globals), strict=True):
             global_get(self.context, addressof(item) + ITEM, addressof(value))
         return Left(len(self.memory), parts, values)
 
     def answer_read(self, read: ReadState, arguments: Any) -> None:
-        """Put what the guest asks for into its memory. Raises Trapped, and what `read` raises."""
+        """Serve a read by copying the value into the guest's memory. Raises Trapped, and propagates errors from `read`."""
         found, fuel = read(self._text_at(*arguments[_FIELD : _FIELD + 8 : 4]), self._text_at(*arguments[_KEY : _KEY + 8 : 4]))
         self._get_fuel()
         left = self._room.fuel - fuel
@@ -151,7 +158,7 @@ class ProgramInstance(Instance):
             bind_global_set(self.context, addressof(item) + ITEM, addressof(value))()
 
     def _globals(self, count: int) -> Any:
-        """The exports of the mutable ones."""
+        """Return the exports of the mutable globals."""
         items = (c.wasmtime_extern_t * count)()
         for place, item in enumerate(items):
             self.export(f"{GLOBAL}{place}".encode(), addressof(item))
@@ -170,7 +177,7 @@ class ProgramInstance(Instance):
             reads.instance = reads.error = None
 
     def _end_answer(self) -> None:
-        """Let the guest free its answer. Each call would begin with less stack otherwise, and `Date.parse` fails then."""
+        """Let the guest free its response. Otherwise each call would start with less stack, which makes `Date.parse` fail."""
         end = c.wasmtime_extern_t()
         self.export(b"cabi_post_handle", addressof(end))
         if (error := self._bound(addressof(end) + ITEM, 1)()) or self._room.trap:

@@ -1,8 +1,8 @@
-"""Tells which core modules may have an instance that is used again, and gives the host their mutable globals.
+"""Determines whether a core module's instances can be reused, and exports its mutable globals to the host.
 
-What a call changes must be what the host can set back. That is the memory, and globals that it can reach, so each gets an
-export. This changes no code, and so no fuel. Tables and segments cannot be set back: modules with instructions that change them
-have a fresh instance for each call.
+The host must be able to reset everything that a call can change. It can reset the memory and exported globals, so each mutable
+global is given an export. This changes no instructions and therefore no fuel costs. Tables and segments cannot be reset, so
+modules with instructions that modify them get a fresh instance for each call.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from typing import Final
 from cluster.wasm.binary import CODE, EXPORTS, GLOBALS, core_module, number, sections, sized, written
 
 GLOBALS_MAX: Final = 64
-"""Mutable ones, because each is set back by a call of the engine."""
+"""The maximum number of mutable globals, because resetting each one takes a call to the engine."""
 MARK: Final = "moot:reusable"
-"""An export that only modules have that may be used again."""
+"""The export that marks a module as reusable."""
 GLOBAL: Final = "moot:global:"
-"""Begins the names of the exports of mutable globals, which are numbered."""
+"""The name prefix of the numbered exports of mutable globals."""
 
 _IS_MEMORY, _IS_GLOBAL = b"\x02", b"\x03"
-"""Kinds of exports."""
+"""Export kinds."""
 _BRANCH_TABLE: Final = 0x0E
 
 _N: Final = rb"[\x80-\xff]*+[\x00-\x7f]"
-"""A number in LEB128."""
+"""Matches a LEB128 integer."""
 _CONSTANT: Final = rb"[\x41\x42]%b | \x43.{4} | \x44.{8}" % _N
 _HARMLESS: Final = re.compile(
     rb"""(?: %(constant)b
@@ -38,18 +38,19 @@ _HARMLESS: Final = re.compile(
     % {b"constant": _CONSTANT, b"n": _N},
     re.DOTALL | re.VERBOSE,
 )
-"""Instructions that change neither tables nor segments. What is not here, and not br_table, is refused."""
+"""An allowlist of instructions that modify neither tables nor segments. br_table is handled separately."""
 _DECLARED_GLOBAL: Final = re.compile(
     rb"[\x7c-\x7f]([\x00\x01]) (?: %(constant)b | \x23 %(n)b | [\x6a-\x6c\x7c-\x7e] )++ \x0b"
     % {b"constant": _CONSTANT, b"n": _N},
     re.DOTALL | re.VERBOSE,
 )
-"""A number, whether it is mutable, and how it begins."""
+"""Matches a numeric global: its type, mutability and initializer."""
 
 
 def reusable(module: bytes) -> bytes | None:
-    """The module with these exports, or None if its instances cannot be used again. The engine checks modules, not this: what
-    comes out of a broken one is broken, too.
+    """Return the module with the added exports, or None if its instances cannot be reused.
+
+    Validation is left to the engine: an invalid module yields an invalid result.
     """
     try:
         parts = list(sections(module))
@@ -70,13 +71,13 @@ def reusable(module: bytes) -> bytes | None:
 
 
 def _bodies(code: bytes) -> Iterator[bytes]:
-    """The instructions of each function."""
+    """Yield the instructions of each function."""
     count, at = number(code, 0)
     for _ in range(count):
         size, at = number(code, at)
         end = at + size
         kinds, at = number(code, at)
-        for _ in range(kinds):  # of local variables: how many there are, and their type
+        for _ in range(kinds):  # skip the local declarations, each a count and a type
             _, at = number(code, at)
             at += 1
         yield code[at:end]
@@ -98,13 +99,13 @@ def _is_harmless(body: bytes) -> bool:
 
 
 def _mutable_globals(declared: bytes) -> list[int]:
-    """Their indexes."""
+    """Return the indexes of the mutable globals."""
     count, at = number(declared, 0)
     found = []
     for index in range(count):
         one = _DECLARED_GLOBAL.match(declared, at)
         if one is None:
-            raise ValueError("it refers to a function or an object, which the host cannot set")
+            raise ValueError("a global holds a reference, which the host cannot reset")
         if one[1] == b"\x01":
             found.append(index)
         at = one.end()

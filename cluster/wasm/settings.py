@@ -1,4 +1,4 @@
-"""What core modules and components have in common: the settings of their engines, and how a guest ends a call."""
+"""The engine configuration and the trap exception, which core modules and components share."""
 
 from __future__ import annotations
 
@@ -11,35 +11,35 @@ from typing import Any, Final
 TABLE_ELEMENTS_MAX: Final = 20_000
 STACK_BYTES_MAX: Final = 512 * 1024
 TABLE_BYTES_RESIDENT: Final = 16 * 1024
-"""Of a table that a slot keeps, so that the next instance need not map it anew."""
+"""The bytes of a table that stay resident in its slot, so that the next instance need not map them again."""
 _LINUX: Final = f"x86_64-unknown-linux-{'gnu' if platform.libc_ver()[0] == 'glibc' else 'musl'}"
-"""Native code for a system that is named uses nothing that only some of its processors have. Code that does keeps less on the
-stack, so recursions that fit there would reach their limit on other nodes.
+"""An explicit target disables processor-specific features. Code that uses them needs less stack, so a recursion could succeed
+on one node and overflow on another.
 """
 RELEASE: Final = version("wasmtime")
 ALIKE: Final = ("51.0.0", "50.0.1")
-"""Releases that end all recorded calls alike, in answer and fuel: see docs/internals/engine.md. They have one name, so their
-nodes work together. Each other release has a name of its own.
+"""The wasmtime releases with identical results and fuel for all recorded calls (see docs/internals/engine.md). They share one
+engine name, so their nodes are compatible. Every other release has its own name.
 """
 ENGINE: Final = f"wasmtime {ALIKE[0] if RELEASE in ALIKE else RELEASE} {platform.machine()}"
-"""What runs a module, as other nodes are told. They count for a majority with new code only if their engines have this name."""
+"""The engine name that is advertised to other nodes. Only nodes with the same name count toward a quorum for new code."""
 NATIVE: Final = f"wasmtime {RELEASE} {platform.machine()}"
-"""What runs native code. No other release can load it."""
+"""Identifies the release and architecture of native code, which no other release can load."""
 
-wasmtime: Final[Any] = import_module("wasmtime")  # by name, because checks of types run without it
+wasmtime: Final[Any] = import_module("wasmtime")  # imported dynamically, because type checks run without it
 c: Final[Any] = import_module("wasmtime._ffi")
 caches = True
-"""Whether engines keep native code in the user's cache folder. Compiling an interpreter takes seconds, and each run of an
-author's tests needs it. Nodes keep it elsewhere (see node/native_code.py).
+"""Whether engines cache native code in the user's cache directory. Compiling an interpreter takes seconds, and every run of a
+project's tests needs it. Nodes use their own cache (see node/native_code.py).
 """
 
 
 def new_engine(memory_bytes_max: int, resident_bytes: int, slots: dict[str, int], forbidden: tuple[str, ...]) -> Any:
-    """An engine. What it allows decides what a module may do: change it only with new rules for code.
+    """Create an engine. Its settings determine how modules behave, so change them only with a new bundle format.
 
-    resident_bytes: of a memory that a slot keeps, as of tables.
-    slots: how many instances, memories and so on there may be at once, by the names of wasmtime's pooling allocator.
-    forbidden: features of WebAssembly, besides those that no module has.
+    resident_bytes: the bytes of a memory that stay resident in its slot.
+    slots: the limits on concurrent instances, memories and so on, named as in wasmtime's pooling allocator.
+    forbidden: the WebAssembly features to disable, in addition to those that are always disabled.
     """
     config = wasmtime.Config()
     config.consume_fuel = True
@@ -50,7 +50,7 @@ def new_engine(memory_bytes_max: int, resident_bytes: int, slots: dict[str, int]
     for name in ("simd", "relaxed_simd", "threads", "memory64", "exceptions", "gc", "function_references", *forbidden):
         getattr(c, f"wasmtime_config_wasm_{name}_set")(config.ptr(), False)
     if caches:
-        with suppress(wasmtime.WasmtimeError):  # there is no such folder
+        with suppress(wasmtime.WasmtimeError):  # there is no cache directory
             config.cache = True
     pool = c.wasmtime_pooling_allocation_config_new()
     sizes = {
@@ -67,7 +67,10 @@ def new_engine(memory_bytes_max: int, resident_bytes: int, slots: dict[str, int]
 
 
 class Trapped(Exception):
-    """The module ended the call. limit: see Ended."""
+    """Raised when a WebAssembly guest traps or exhausts its budget during a call.
+
+    limit: the exhausted limit, if any (see Ended).
+    """
 
     def __init__(self, reason: str, limit: str = "") -> None:
         super().__init__(reason)

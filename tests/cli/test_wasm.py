@@ -120,15 +120,15 @@ def test_check_names_the_line_of_what_is_wrong(tally: Path) -> None:
     manifest.write_text(manifest.read_text().replace('"type": "int"', '"type": "number"'))
     refused = called("wasm", "check", cwd=tally)
     assert refused.code == 4
-    assert "document.json:6: manifest: fields.total: number is no type" in refused.err
-    assert "document.json:10: manifest: messages.add: number is no type" in refused.err
+    assert "document.json:6: manifest: fields.total: number is not a known type" in refused.err
+    assert "document.json:10: manifest: messages.add: number is not a known type" in refused.err
 
 
 def test_a_module_that_does_not_fit_is_refused(tally: Path) -> None:
     (tally / "tally.wasm").write_bytes(b"\0asm\1\0\0\0")
     refused = called("wasm", "check", cwd=tally)
     assert refused.code == 4
-    assert "tally.wasm:1: module: it exports no memory" in refused.err
+    assert "tally.wasm:1: module: the module must export memory" in refused.err
 
 
 def test_folders_without_a_source_or_a_manifest_are_refused(tally: Path) -> None:

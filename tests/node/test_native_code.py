@@ -50,7 +50,7 @@ async def test_a_document_in_c_is_deployed_and_used(tmp_path: Path) -> None:
         await client.send("auction", "vase", "bid", {"cents": 500})
         assert (await client.read("auction", "vase")).value["highest"] == 500
         broken = [files[0], {"path": "auction.wasm", "content": b"\0asm\x01\0\0\0"}]
-        with pytest.raises(InvalidBundle, match="module: it exports no memory"):
+        with pytest.raises(InvalidBundle, match="module: the module must export memory"):
             await deployed(client, space="broken", files=broken)
 
 
@@ -75,7 +75,7 @@ async def test_programs_in_javascript_need_no_compiling_of_their_own(tmp_path: P
             await client.send(space, "one", "open", {"cents": 500})
             assert (await client.read(space, "one")).value["sum"] == 500
         assert len(native_files(tmp_path)) == 1, "they share the interpreter"
-        with pytest.raises(InvalidBundle, match="it does not run: SyntaxError"):
+        with pytest.raises(InvalidBundle, match="failed to start: SyntaxError"):
             await deployed(client, space="broken", files=files_of("const"))
 
 

@@ -186,13 +186,13 @@ def test_a_request_of_a_test_is_read_like_one_of_a_browser(tmp_path: Path) -> No
     assert ann.http.get("/link?word=C%23%20%2F%20%C3%BC").text == "tags/C%23%20%2F%20%C3%BC"
     form = "application/x-www-form-urlencoded; charset=UTF-8"
     assert ann.http.post("/tags", body=b"tag=a+b", media_type=form).text == "a b"
-    with pytest.raises(TypeError, match="and no data="):
+    with pytest.raises(TypeError, match="unknown argument data="):
         ann.http.post("/tags", data=b"tag=a")
     for path, line in (("/fail?word=x", "ValueError"), ("/fail", "IndexError")):
         with pytest.raises(HandlerFailed) as failed:
             ann.http.get(path)
         assert line in failed.value.__notes__[0]
-    with pytest.raises(UnknownRoute, match=r"the package of the document has no file static/a\.css"):
+    with pytest.raises(UnknownRoute, match=r"has no file static/a\.css"):
         ann.http.get("/static/a.css")
 
 

@@ -197,7 +197,7 @@ def test_a_failing_test_shows_the_seed_the_end_of_the_log_and_the_authors_lines(
     assert '{"amount":6}' in told
     assert told.count("moot: duel/document") == 3
     assert "nothing = [1][self.total + 5]" in told, "the author's frames are shown"
-    assert "parameters of messages have names: add(amount=...)" in told
+    assert "by keyword: add(amount=...)" in told
     assert "cluster/simulate" not in told, "and none of the runtime"
 
 

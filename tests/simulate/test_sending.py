@@ -84,7 +84,7 @@ def test_operators_are_told_of_what_the_code_of_the_target_does_not_take(heard: 
     assert giver.visitor("eve@acme").view() == {"heard": "None" if heard else ""}
     there, here = giver.errors
     assert there == "InvalidPayload: receive.coins: expected str, got int"
-    assert here == "NotDelivered: receive to purse/bob: the document's code does not take the message: INVALID_PAYLOAD"
+    assert here == "NotDelivered: receive to purse/bob: the target's code does not accept the message: INVALID_PAYLOAD"
 
 
 def test_a_document_can_send_itself_something() -> None:
@@ -156,7 +156,7 @@ def test_operators_are_told_that_the_time_of_a_message_was_over() -> None:
     ann.visitor("eve@acme").throw(to="bob", coins=1, within=1)
     ann.advance(2 * SECOND)
     ann.join()
-    assert (shown(ann), ann.errors) == ((99, []), ["NotDelivered: receive to purse/bob: its time was over"])
+    assert (shown(ann), ann.errors) == ((99, []), ["NotDelivered: receive to purse/bob: it timed out"])
 
 
 def test_nothing_can_be_sent_to_documents_of_the_system() -> None:

@@ -101,7 +101,7 @@ def test_a_scenario_that_can_show_nothing_fails() -> None:
 
     async def waiting(secret: str) -> None: ...
 
-    with pytest.raises(Inconclusive, match=r"does not repeat itself(.|\n)*/shown/length"):
+    with pytest.raises(Inconclusive, match=r"not deterministic(.|\n)*/shown/length"):
         assert_hidden(unsteady, secrets=SECRETS, viewer=BOB)
     with pytest.raises(Inconclusive, match="bob@acme received nothing"):
         assert_hidden(lambda secret: Teller.simulate().visitor(ANN).view(), secrets=SECRETS, viewer=BOB)
@@ -109,5 +109,5 @@ def test_a_scenario_that_can_show_nothing_fails() -> None:
         assert_hidden(unsteady, secrets=["left", "right", "left"], viewer=BOB)
     with pytest.raises(Inconclusive, match="at least two"):
         assert_hidden(unsteady, secrets="left", viewer=BOB)
-    with pytest.raises(TypeError, match="plain function"):
+    with pytest.raises(TypeError, match="must not be `async`"):
         assert_hidden(waiting, secrets=SECRETS, viewer=BOB)

@@ -33,8 +33,8 @@ setTimeout(() => process.exit(1), 90_000); // the kit does not keep Node.js runn
 const note = await simulate(), ann = note.visitor("ann@acme"), screen = await ann.watch();
 await assert.rejects(ann.send("write", { text: 1n }), TypeError);
 await ann.send("write", { text: "" });
-await assert.rejects(ann.view(), /pages do not get first.*IndexError/s);
-assert.throws(() => screen.view, /pages do not get first.*IndexError/s);
+await assert.rejects(ann.view(), /do not receive them: first.*IndexError/s);
+assert.throws(() => screen.view, /do not receive them: first.*IndexError/s);
 await ann.send("write", { text: "😀".slice(0, 1) });
 assert.deepEqual(screen.view, { text: "\\ufffd", first: "\\ufffd" });
 await note.advance(1000);

@@ -127,10 +127,14 @@ def test_a_long_answer_reaches_its_limit(kind: Callable[[str], str]) -> None:
     [
         ("(unreachable)", "(i32.const 64)", "unreachable"),
         ("(i32.load (i32.const -8))", "(i32.const 64)", "memory fault"),
-        ("(i32.const -4)", "(i32.const 64)", "handle names 8 bytes at 4294967292, which are not in its memory"),
-        ("(i32.const 65530)", "(i32.const 64)", "handle names 8 bytes at 65530"),
-        ("(i32.const 8)", "(i32.const 65535)", "cabi_realloc names 7 bytes at 65535"),
-        ("(i32.store (i32.const 12) (i32.const -1)) (i32.const 8)", "(i32.const 64)", "handle names 4294967295 bytes at 16"),
+        ("(i32.const -4)", "(i32.const 64)", "handle refers to 8 bytes at 4294967292, which are outside its memory"),
+        ("(i32.const 65530)", "(i32.const 64)", "handle refers to 8 bytes at 65530"),
+        ("(i32.const 8)", "(i32.const 65535)", "cabi_realloc refers to 7 bytes at 65535"),
+        (
+            "(i32.store (i32.const 12) (i32.const -1)) (i32.const 8)",
+            "(i32.const 64)",
+            "handle refers to 4294967295 bytes at 16",
+        ),
     ],
 )
 def test_a_trap_or_a_wrong_address_is_told(handle: str, room: str, told: str, kind: Callable[[str], str]) -> None:
@@ -166,8 +170,8 @@ def test_what_a_component_does_wrong_is_told(handle: str, room: str, told: str) 
         ("", '(memory (export "memory") i64 1)', "memory64 must be enabled"),
         ("(table 20001 funcref)", '(memory (export "memory") 1)', "exceeds the limit of 20000"),
         ("(func (drop (v128.const i32x4 0 0 0 0)))", '(memory (export "memory") 1)', "SIMD support is not enabled"),
-        ("", '(import "env" "clock" (func)) (memory (export "memory") 1)', "it imports env.clock, and nothing is given"),
-        ("", "(memory 1)", "it exports no memory: memory"),
+        ("", '(import "env" "clock" (func)) (memory (export "memory") 1)', "imports env.clock"),
+        ("", "(memory 1)", "must export memory: memory"),
     ],
 )
 def test_a_module_that_wants_more_is_refused(more: str, memory: str, told: str) -> None:
@@ -182,12 +186,12 @@ LARGE = "(core module $n (memory 1024)) (core instance (instantiate $n)) (core i
 @pytest.mark.parametrize(
     ("component", "told"),
     [
-        ('(import "clock" (func))', "it imports clock, and nothing is given"),
-        ("", "it exports no handle: func"),
+        ('(import "clock" (func))', "imports clock"),
+        ("", "must export handle: func"),
         (
             '(core module $m (func (export "f"))) (core instance $i (instantiate $m)) (func (export "handle") (canon lift'
             ' (core func $i "f")))',
-            "it exports no handle: func",
+            "must export handle: func",
         ),
         (f"(core module $n) {MANY}", "65 core module instances, which exceeds"),
         (f"{LARGE} {LARGE.replace('$n', '$o')} (core instance (instantiate $n))", "5 Wasm linear memories, which exceeds"),
@@ -202,9 +206,9 @@ def test_a_component_that_wants_more_is_refused(component: str, told: str) -> No
 
 
 def test_other_files_are_no_modules() -> None:
-    with pytest.raises(UnfitModule, match="neither a core module nor a component"):
+    with pytest.raises(UnfitModule, match="core module nor a component"):
         compile_module(b"(module)", 2)
-    with pytest.raises(UnfitModule, match="neither WebAssembly nor a text in JavaScript"):
+    with pytest.raises(UnfitModule, match="neither WebAssembly nor UTF-8"):
         compile_module(b"\x7fELF\xff")
-    with pytest.raises(UnfitModule, match="it exports no cabi_realloc"):
+    with pytest.raises(UnfitModule, match="must export cabi_realloc"):
         compile_module(bytes(wasmtime.wat2wasm('(module (memory (export "memory") 1))')))

@@ -122,7 +122,7 @@ def test_a_hostile_call_ends_and_harms_no_other(body: str, limit: str, answer: s
 @pytest.mark.parametrize("body", ["Date.now()", "return '\\ud800'"])
 def test_what_only_a_machine_has_ends_the_call(body: str) -> None:
     ended = program(f"() => {{ {body} }}").call(b"", FUEL, nothing)
-    assert "asked for the time" in ended.trap
+    assert "accessed the clock" in ended.trap
 
 
 @pytest.mark.slow
@@ -133,9 +133,9 @@ def test_what_only_a_machine_has_ends_the_call(body: str) -> None:
         ("throw new Error('tired')", "Error: tired\n    at <eval> (<input>:1:"),
         ("const a = ;", "SyntaxError"),
         ("for (;;);", f"more than {START_STEPS_MAX} steps"),
-        ("mootRead('a', '')", "before its first call"),
-        ("Date.now()", "asked for the time"),
-        ("const all = new Uint8Array(9 << 20).fill(1); () => ''", "leaves more than 8 MiB"),
+        ("mootRead('a', '')", "cannot be read at startup"),
+        ("Date.now()", "accessed the clock"),
+        ("const all = new Uint8Array(9 << 20).fill(1); () => ''", "more than 8 MiB"),
         ("const all = []; for (;;) all.push(new Uint8Array(1 << 20))", "out of memory"),
     ],
 )

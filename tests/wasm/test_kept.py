@@ -196,7 +196,7 @@ def test_a_kept_instance_that_ends_otherwise_is_found(
     good = guest.call(b"", FUEL)
     monkeypatch.setattr(Pages, "restore", lambda pages: None)
     assert [guest.call(b"", FUEL) == good for _ in range(4)] == [True, False, True, True]
-    assert "answered otherwise than a fresh one" in caplog.text
+    assert "diverged from a fresh one" in caplog.text
     assert not is_kept(guest)
 
 

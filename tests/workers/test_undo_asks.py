@@ -159,7 +159,7 @@ def test_a_person_sees_no_undo_ask_and_deletion_reports_what_nothing_undoes(kind
     trip.advance(timedelta(days=days))
     assert trip.visitor(BANK).asks() == []
     trip.visitor("ann@acme").delete()
-    assert [f"these answers: {ask.id} of {BANK}" in error for error in trip.errors] == reports * [True]
+    assert [f"will not be undone: {ask.id} of {BANK}" in error for error in trip.errors] == reports * [True]
 
 
 def test_an_undo_ask_survives_new_code(kind, tmp_path):

@@ -1,19 +1,19 @@
-"""What a write handler can use beside the state.
+"""The features that a write handler can use in addition to the document's state.
 
-context.py       Command (`ctx`): sender, time, random numbers, ids, and the calls that lead to the files below
-alarms.py        alarms (`ctx.after`, `at`, `every`) and asks (`ctx.ask`): pending calls of handlers
-flow_calls.py    what is called to start flows, to wait in them, and to cancel them (`ctx.start`, `ctx.sleep`, `ctx.all`)
-flows.py         flows: functions that wait, as data between their parts
-flow_status.py   shows them to operators
-kept_answers.py  finds the flows that hold an answer whose part has failed, so that nothing cancels them
-held_answers.py  answers that no code of a flow has received yet, and their undo asks if it never does
-kept_values.py   the variables of flows as data
-kept_types.py    the types of the containers among them, as data
+context.py       Command (`ctx`): the sender, time, random numbers, ids, and the entry points to the modules below
+alarms.py        alarms (`ctx.after`, `at`, `every`) and asks (`ctx.ask`): pending handler calls
+flow_calls.py    the methods that start flows and wait in them (`ctx.start`, `ctx.sleep`, `ctx.all`)
+flows.py         the flow runtime, which stores a workflow as data at each await and resumes it
+flow_status.py   the status of flows, for operators
+kept_answers.py  finds flows that retain an answer for a failed segment, so that they are not cancelled
+held_answers.py  answers that a flow has not consumed yet, and their undo asks if it never does
+kept_values.py   serialization of flow variables
+kept_types.py    serialization of the types of containers in flow variables
 shared_values.py mutable objects that several flows share
-open_asks.py     the open asks of each principal, in order, and how much they hold
-connections.py   the connections that a document was told about (`@on.connect`, `@on.disconnect`)
-links.py         what other documents export, as it last arrived (`link`)
-outbox.py        what was sent to other documents and is on its way (`ctx.send`)
-additions.py     what clients add to a tally, merged into one message
-events.py        events for those who watch (`ctx.emit`)
+open_asks.py     an index of the open asks by principal, and their total size
+connections.py   the document's open connections (`@on.connect`, `@on.disconnect`)
+links.py         the latest values received from the exports of other documents (`link`)
+outbox.py        messages to other documents that await delivery (`ctx.send`)
+additions.py     tally increments from many clients, coalesced into one message
+events.py        ephemeral events for viewers (`ctx.emit`)
 """

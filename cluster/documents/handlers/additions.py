@@ -1,6 +1,6 @@
-"""What many clients add to a tally, merged into one message: who adds how much, and what comes of it.
+"""The message that carries the coalesced tally increments of many clients, and its result.
 
-The document asks its gate and the tally's policy about each of them, and adds the sum of all who may.
+The document checks each principal against its gate and the tally's policy, and adds the sum of the allowed increments.
 """
 
 from __future__ import annotations
@@ -16,21 +16,26 @@ from cluster.errors import InvalidPayload
 from cluster.ids import Principal
 
 ADDERS_MAX: Final = 512
-"""Principals in one message."""
+"""The maximum number of principals in one message."""
 NOT_ASKED: Final = {"by": "budget"}
-"""Why somebody is denied whom the document was not asked about, because the message had no budget left. They may come again."""
+"""The denial for a principal that was not checked because the message ran out of budget. Its increment can be retried."""
 
 
 class Additions(Struct, frozen=True):
-    """The payload of ADDED_CHANNEL. by: how much each principal adds."""
+    """A batch of increments to one tally, sent on ADDED_CHANNEL.
+
+    by: the amount that each principal adds.
+    """
 
     tally: str
     by: dict[str, int]
 
 
 class Added(Struct, frozen=True):
-    """The answer. value: of the tally afterwards; None if nobody may add. denied: who may not, with the answer of an `Outcome`
-    that says why.
+    """The result of a batch of tally increments.
+
+    value: the tally's new value, or None if all principals were denied.
+    denied: the denied principals, each with the reason in the format of `Outcome.answer`.
     """
 
     value: int | str | None
@@ -42,25 +47,25 @@ decode_added = msgspec.json.Decoder(Added).decode
 
 
 def encode_additions(additions: Additions) -> bytes:
-    """The payload in canonical form."""
+    """Encode a batch of increments as canonical JSON."""
     return canonical_json.encode({"by": additions.by, "tally": additions.tally})
 
 
 def decode_additions(payload: bytes) -> Additions:
-    """Read a payload. Raises InvalidPayload or InvalidName."""
+    """Decode and validate a batch of increments. Raises InvalidPayload or InvalidName."""
     try:
         additions = _decode(payload)
     except msgspec.DecodeError as error:
-        raise InvalidPayload(f"these are no additions: {error}") from None
+        raise InvalidPayload(f"invalid tally increments: {error}") from None
     amounts = additions.by.values()
     if not 1 <= len(amounts) <= ADDERS_MAX or min(amounts) < 1 or sum(amounts) > ADDED_MAX:
-        raise InvalidPayload(f"1 to {ADDERS_MAX} principals add 1 to {ADDED_MAX} together")
+        raise InvalidPayload(f"a batch must have 1 to {ADDERS_MAX} positive increments that total at most {ADDED_MAX}")
     for who in additions.by:
         Principal.parse(who)
     return additions
 
 
 def encode_added(value: bytes, denied: dict[str, bytes]) -> bytes:
-    """The answer, from values that are JSON already."""
+    """Encode an `Added` result from values that are already JSON."""
     refusals = b",".join([b"%b:%b" % (canonical_json.encode(who), why) for who, why in denied.items()])
     return b'{"denied":{%b},"value":%b}' % (refusals, value)

@@ -1,12 +1,11 @@
-"""Pending calls of a document's handlers: alarms, which run at a certain time, and asks, which run with an answer or when
-time is up.
+"""Pending handler calls: alarms, which fire at a given time, and asks, which complete with an answer or a timeout.
 
-Both are values in hidden fields of the state, under the same journal as everything else. So arming is undone with its
-command, and chain, snapshots and dumps contain them. They name their handlers. Author code cannot reach these fields, and
-views never show them. A heap beside the state says what is due next; it is built from the state.
+Both are stored in hidden state fields and journaled like any other field. Scheduling one is therefore rolled back with its
+command, and the digest chain, snapshots and dumps include them. They refer to their handlers by name. Document code cannot
+access these fields, and views never show them. An in-memory heap, derived from the state, tracks the next deadline.
 
-Invariant: an entry of the heap counts only if the state has an item of that id which is due at that time. The state alone
-decides. This file knows neither logs nor leaders: callers give the time.
+Invariant: the state is authoritative. A heap entry is valid only if the state has an item with the same id and deadline. This
+module does not depend on logs or leaders, and callers pass in the time.
 """
 
 from __future__ import annotations
@@ -52,34 +51,35 @@ if TYPE_CHECKING:
 ALARMS_FIELD: Final = "-alarms"
 ASKS_FIELD: Final = "-asks"
 FLOWS_FIELD: Final = "-flows"
-"""Not legal attribute names, so no author's field can have them and no author code can reach them."""
+"""These are not valid attribute names, so document code can neither declare nor access them."""
 
 KEPT_CLASS: Final = "class "
-"""Begins the name of a class among those of handlers."""
+"""The prefix that marks a class name in a set of required handler names."""
 
 ID_BYTES_MAX: Final = 128
 EVERY_MIN: Final = timedelta(milliseconds=100)
 POSTPONED_MS: Final = 5_000
-"""After this time, an alarm rings again that found no room for what its handler sends."""
+"""The delay before an alarm fires again after its handler found the outbox full."""
 EPOCH_MS_MAX: Final = 253_402_300_799_999
-"""The last millisecond that a datetime can hold."""
+"""The last millisecond that a datetime can represent."""
 
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _SERIALS: Final = itertools.count(1)
 _STALE_MAX: Final = 64
-"""Outdated entries that the heap may have, beyond the number of items."""
+"""The slack for stale entries: the heap is rebuilt when its size exceeds twice the number of items by more than this."""
 
 _Entry = tuple[int, bool, int, str]
-"""Of the heap: due, whether it is an ask, a number that rises in the order of the state, and id. So what is due at one time
-comes in the same order whether or not the document was loaded since.
+"""A heap entry: the deadline, whether it is an ask, a sequence number that follows the order in the state, and the id. Items
+with equal deadlines therefore fire in the same order whether or not the document was reloaded.
 """
 
 
 class Alarm(Record):
-    """due: Unix milliseconds.
+    """A scheduled alarm, as stored in the document's state.
 
-    every: the interval in milliseconds, 0 for an alarm that runs once.
-    arguments: canonical JSON.
+    due: the deadline, in Unix milliseconds.
+    every: the interval in milliseconds, or 0 for a one-shot alarm.
+    arguments: the handler's arguments, as canonical JSON.
     """
 
     handler: str
@@ -89,11 +89,12 @@ class Alarm(Record):
 
 
 class Ask(Record):
-    """to: the principal that may answer.
+    """An open request to a user or worker, as stored in the document's state.
 
-    handler: takes the answer; empty for an undo ask.
-    request: canonical JSON.
-    due: when the time for an answer is up.
+    to: the principal that may answer.
+    handler: the handler that receives the answer. Empty for an undo ask.
+    request: the request, as canonical JSON.
+    due: the deadline for an answer, in Unix milliseconds.
     """
 
     to: Principal
@@ -113,6 +114,8 @@ _FIELDS: Final = {
 
 
 class _Held(msgspec.Struct, rename=_FIELDS):
+    """The hidden fields of a document's dump that describe its pending work."""
+
     alarms: dict[str, _HeldAlarm] = {}
     asks: dict[str, _HeldAsk] = {}
     connections: dict[str, str] = {}
@@ -122,36 +125,44 @@ class _Held(msgspec.Struct, rename=_FIELDS):
 
 
 class _HeldAlarm(msgspec.Struct):
+    """The fields of a stored alarm that `waits_of` reads."""
+
     handler: str
     due: int
 
 
 class _HeldAsk(msgspec.Struct):
+    """The fields of a stored ask that `waits_of` reads."""
+
     to: str
     handler: str
     due: int
 
 
 class _HeldItem(msgspec.Struct):
+    """The field of a stored outbox message that `waits_of` reads."""
+
     then: str
 
 
 class _HeldFlow(msgspec.Struct):
+    """The fields of a stored flow that `waits_of` reads."""
+
     at: str
     classes: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Waits:
-    """The things that a document waits for, according to its dump.
+    """A summary of a document's pending work, read from its serialized state.
 
-    due_ms: the earliest time of an alarm or ask, None when there is none.
+    due_ms: the earliest deadline of an alarm or ask, or None if there is none.
     asked: the principals with open asks, sorted.
-    handlers: the handlers that will be called, and what flows need (see `needed_by`). Code without one of them cannot take over
-    the document.
-    connected: whether connections are present.
-    woken: whether its links are followed while it is not in memory.
-    sends: whether something that it sent is on its way.
+    handlers: the handlers that will be called, and the names that flows depend on (see `needed_by`). The document cannot be
+    upgraded to code that is missing any of them.
+    connected: whether the document has open connections.
+    woken: whether its links must be followed while it is not in memory.
+    sends: whether its outbox has undelivered messages.
     """
 
     due_ms: int | None
@@ -165,13 +176,14 @@ class Waits:
 NO_WAITS: Final = Waits(None, (), frozenset())
 
 _HIDDEN: Final = tuple(name.encode() for name in _FIELDS.values() if name != FLOWS_FIELD)
-"""Where there are flows, there are alarms too."""
+"""The flows field is omitted because a document with flows always has the alarms field too."""
 _decode_held = msgspec.msgpack.Decoder(_Held).decode
 
 
 def waits_of(state: bytes) -> Waits:
-    """The things that a document waits for, read from its dump without its code. Nothing for a dump of another runtime, or one
-    that cannot be read.
+    """Read a document's pending work from its dump, without loading its code.
+
+    Returns NO_WAITS for a dump that is unreadable or belongs to another runtime.
     """
     if not any(name in state for name in _HIDDEN):
         return NO_WAITS
@@ -183,14 +195,14 @@ def waits_of(state: bytes) -> Waits:
     due_ms = min((item.due for item in items), default=None)
     asked = tuple(sorted({ask.to for ask in held.asks.values()}))
     handlers = frozenset([*[item.handler for item in items], *[item.then for item in held.outbox.values() if item.then]])
-    handlers -= {""}  # of undo asks
+    handlers -= {""}  # undo asks have no handler
     if held.flows:
         handlers |= needed_by((flow.at, flow.classes) for flow in held.flows.values())
     return Waits(due_ms, asked, handlers, bool(held.connections), held.woken, bool(held.outbox))
 
 
 def needed_by(flows: Iterable[tuple[str, Iterable[str]]]) -> frozenset[str]:
-    """What code must have for flows that wait at these steps, with variables of these classes of the author."""
+    """Return the names that code must define to resume these flows: their awaits, and the classes of their variables."""
     return frozenset(name for at, classes in flows for name in (at, *(KEPT_CLASS + each for each in classes)))
 
 
@@ -203,11 +215,10 @@ def hidden_fields() -> dict[str, FieldSpec]:
 
 
 class PendingHandlers:
-    """The alarms and asks of one document. See runtime.Pending.
+    """The pending alarms and asks of one document. Implements `runtime.Pending`.
 
-    due_ms: the earliest time of an alarm or ask, in Unix milliseconds; None when there is none. Not to be read within a
-    command.
-    flows: those of the document; None if its class has none.
+    due_ms: the earliest deadline of an alarm or ask in Unix milliseconds, or None. Must not be read while a command runs.
+    flows: the document's flows, or None if its class declares none.
     """
 
     __slots__ = ("_declaration", "_heap", "_journal", "_open", "_order", "_root", "_settings", "flows", "serial")
@@ -220,13 +231,13 @@ class PendingHandlers:
         self.flows: DocumentFlows | None = None
         self._heap: list[_Entry] = []
         self._order = 0
-        """The number of the newest ask."""
+        """The sequence number of the newest ask."""
         self._open: OpenAsks | None = None
-        """None until the document asks something."""
+        """None until the document makes its first ask."""
         self.serial = next(_SERIALS)
 
     def reload(self) -> None:
-        """The state was replaced."""
+        """Rebuild the indexes after the state was replaced."""
         self.serial = next(_SERIALS)
         self._reload_heap()
         asks = self._root.raw(ASKS_FIELD)._moot_parts()
@@ -258,11 +269,11 @@ class PendingHandlers:
     def arm(
         self, due_ms: int, every_ms: int, handler: Callable[..., object], args: tuple[object, ...], id: str | None, made: str
     ) -> str:
-        """Arm an alarm and return its id. An alarm of the same id is replaced. made: the id for an alarm without one of the
-        author's.
+        """Schedule an alarm, replacing any with the same id, and return its id.
 
-        Raises TypeError or ValueError for arguments that do not fit the handler. Exhausts the budget `alarms` when there
-        are too many.
+        made: the generated id to use if `id` is None.
+        Raises TypeError or ValueError if the arguments do not match the handler. Exhausts the budget `alarms` if there are too
+        many alarms.
         """
         channel = self._handler(handler, self._declaration.alarms, "an @on.alarm handler")
         arguments = bound(channel.name, channel.parameters, args)
@@ -272,7 +283,7 @@ class PendingHandlers:
             METER.exhaust("alarms")
         charge_items(len(arguments) + 64)
         if self._declaration.semantics >= 3 and name in alarms and name != next(reversed(alarms)):
-            del alarms[name]  # it goes behind those that were set meanwhile
+            del alarms[name]  # reinsert it, so that it sorts after the alarms that were set in the meantime
         alarms.put(name, Alarm(channel.name, arguments, due_ms, every_ms))
         self._push(due_ms, False, name)
         return name
@@ -280,12 +291,13 @@ class PendingHandlers:
     def ask(
         self, to: Principal, request: object, handler: Callable[..., object], due_ms: int, id: str, limits: Limits | None
     ) -> None:
-        """Store an ask. limits: those of the command. Raises TypeError or ValueError. Exhausts the budget `asks` when the open
-        ones hold too much.
+        """Store an ask. Raises TypeError or ValueError. Exhausts the budget `asks` if the open asks are too many or too large.
+
+        limits: the limits of the running command.
         """
         channel = self._handler(handler, self._declaration.answers, "an @on.answer handler")
         if type(to) is not Principal:
-            raise TypeError(f"a Principal is asked, not {type(to).__name__}")
+            raise TypeError(f"the recipient of an ask must be a Principal, not {type(to).__name__}")
         charge_traversal(request)
         told = canonical_json.encode(json_form(request))
         charge_items(len(told) + 64)
@@ -301,7 +313,7 @@ class PendingHandlers:
         self._put_ask(asks, id, Ask(to, channel.name, told, due_ms))
 
     def ask_to_undo(self, id: str, to: Principal, request: bytes, due_ms: int) -> None:
-        """Store the undo ask for the answer to the ask `id`, whatever the limits of asks are."""
+        """Store the undo ask for the answer to the ask `id`. The limits on asks do not apply."""
         self._put_ask(self._asks, UNDO_PREFIX + id, Ask(to, "", request, min(due_ms, EPOCH_MS_MAX)))
 
     def _put_ask(self, asks: Dict[str, Ask], id: str, ask: Ask) -> None:
@@ -312,21 +324,21 @@ class PendingHandlers:
         self._push(due_ms, True, id)
 
     def answering(self, handler: Callable[..., object]) -> str:
-        """The name of an @on.answer handler of this document. Raises TypeError."""
+        """Return the name of an @on.answer handler of this document. Raises TypeError for any other callable."""
         return self._handler(handler, self._declaration.answers, "an @on.answer handler").name
 
     def cancel(self, what: str | Callable[..., object]) -> int:
-        """Cancel one alarm or ask by its id, or all of a handler. Returns how many."""
+        """Cancel one alarm or ask by id, or all of a handler's. Returns the number cancelled."""
         alarms, asks = self._named(what)
         return self._disarm(self._alarms, alarms) + self._close(asks)
 
     def next_ms(self, what: str | Callable[..., object]) -> int | None:
-        """When an alarm or ask is due, or the first one of a handler; None when there is none."""
+        """Return the deadline of an alarm or ask, or a handler's earliest deadline. None if nothing is pending."""
         alarms, asks = self._named(what)
         return min([*(self._alarms[id].due for id in alarms), *(self._asks[id].due for id in asks)], default=None)
 
     def _named(self, what: str | Callable[..., object]) -> tuple[list[str], list[str]]:
-        """The ids of the alarms and of the asks that an id or a handler stands for."""
+        """Return the ids of the alarms and of the asks that match an id or a handler."""
         alarms, asks = self._alarms, self._asks
         if isinstance(what, str):
             return ([what], []) if what in alarms else ([], [what] if what in asks else [])
@@ -357,14 +369,14 @@ class PendingHandlers:
             channel = next((one for one in known.values() if one.function is function), None)
         owner = getattr(handler, "__self__", None)
         if channel is None or getattr(owner, "_moot_root", None) is not self._root:
-            raise TypeError(f"{what} of this document is needed, such as self.name")
+            raise TypeError(f"expected {what} of this document, such as self.name")
         return channel
 
     def _push(self, due_ms: int, is_ask: bool, id: str) -> None:
         self._order += is_ask
         heapq.heappush(self._heap, (due_ms, is_ask, self._order if is_ask else self._number_of(id), id))
 
-    # Called when time has passed or an answer came
+    # Called when a deadline passes or an answer arrives
 
     def _counts(self, entry: _Entry) -> bool:
         due_ms, is_ask, number, id = entry
@@ -374,14 +386,14 @@ class PendingHandlers:
     @property
     def due_ms(self) -> int | None:
         if len(self._heap) > _STALE_MAX + 2 * (len(self._alarms) + len(self._asks)):
-            self._reload_heap()  # not while a command runs: what it cancelled comes back if it is undone
+            self._reload_heap()  # not safe during a command, because a rollback restores the items that it cancelled
         heap = self._heap
         while heap and not self._counts(heap[0]):
             heapq.heappop(heap)
         return heap[0][0] if heap else None
 
     def due(self, now_ms: int, limit: int) -> list[Due]:
-        """The first `limit` items that are due, as commands to propose. See `_Entry` for their order."""
+        """Return the first `limit` items that are due, as commands to propose. See `_Entry` for their order."""
         heap = self._heap
         found: list[_Entry] = []
         seen: set[tuple[bool, str]] = set()
@@ -400,7 +412,7 @@ class PendingHandlers:
         ]
 
     def alarm(self, payload: bytes, now_ms: int) -> tuple[str, Alarm]:
-        """The alarm that a command names. Raises NotArmed unless it is pending and due."""
+        """Return the alarm that a command refers to. Raises NotArmed unless it is pending and due."""
         id = _member(payload, "alarm")
         found = self._alarms.get(id)
         if found is None or found.due > now_ms:
@@ -408,9 +420,7 @@ class PendingHandlers:
         return id, found
 
     def open_ask(self, payload: bytes, sender: Principal, now_ms: int) -> tuple[str, Ask]:
-        """The ask that a command names. The command is an answer, a refusal to answer, or else the end of its time. Raises
-        AskClosed, InvalidPayload or NotArmed.
-        """
+        """Return the ask that a command answers, refuses or times out. Raises AskClosed, InvalidPayload or NotArmed."""
         given = canonical_json.decode(payload)
         id = given.get("ask")
         found = self._asks.get(id) if isinstance(id, str) else None
@@ -425,9 +435,7 @@ class PendingHandlers:
         return str(id), found
 
     def ring(self, id: str, now_ms: int) -> None:
-        """Mark an alarm as done. One that repeats is armed again for the first interval that ends after now; missed ones
-        are skipped.
-        """
+        """Mark an alarm as fired. A repeating alarm is rescheduled for its next time after now, skipping missed intervals."""
         alarms = self._alarms
         alarm = alarms[id]
         if not alarm.every:
@@ -437,22 +445,22 @@ class PendingHandlers:
         self._push(due_ms, False, id)
 
     def postpone(self, id: str, now_ms: int) -> None:
-        """Let an alarm ring again after some time."""
+        """Reschedule an alarm to fire after POSTPONED_MS."""
         self._alarms[id].due = due_ms = now_ms + POSTPONED_MS
         self._push(due_ms, False, id)
 
     def set_alarm(self, id: str, handler: str, due_ms: int) -> None:
-        """Let an alarm ring that no author has armed, whatever the limit of alarms is. An alarm of the same id is replaced."""
+        """Schedule an internal alarm, replacing any with the same id. The limit on alarms does not apply."""
         self._alarms.put(id, Alarm(handler, b"{}", due_ms, 0))
         self._push(due_ms, False, id)
 
     def conclude(self, id: str) -> None:
-        """Close an ask that was answered or whose time is up."""
+        """Close an ask that was answered or has timed out."""
         self._close([id])
 
     @property
     def handlers(self) -> frozenset[str]:
-        """Names of the handlers that pending alarms and asks will call, and what flows need."""
+        """The names of the handlers that pending alarms and asks will call, and the names that flows depend on."""
         pending = frozenset(
             [*[alarm.handler for alarm in self._alarms.values()], *[ask.handler for ask in self._asks.values()]]
         ) - {""}
@@ -470,7 +478,7 @@ class PendingHandlers:
         return () if self._open is None else self._open.newly_asked(self._asks)
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
-        """The open asks to `who`, oldest first."""
+        """Return the open asks to `who`, oldest first."""
         found = []
         number, ask = self.next_ask(str(who), 0)
         while ask is not None:
@@ -492,7 +500,7 @@ class PendingHandlers:
 
     @property
     def takes_refusals(self) -> bool:
-        """See runtime.Pending. Releases before format 3 do not know refusals."""
+        """See runtime.Pending. Formats before 3 do not support refusing an ask."""
         return self._declaration.semantics >= 3
 
     def flow_waits(self, error_id: str) -> bool:
@@ -509,7 +517,7 @@ class PendingHandlers:
 
 def _checked(id: str) -> str:
     if type(id) is not str:
-        raise TypeError(f"the id of an alarm is text, not {type(id).__name__}")
+        raise TypeError(f"the id of an alarm must be a str, not {type(id).__name__}")
     if not 1 <= len(id.encode()) <= ID_BYTES_MAX or id.startswith(MADE_ID):
         raise ValueError(f"the id of an alarm has 1 to {ID_BYTES_MAX} bytes and does not begin with {MADE_ID!r}")
     return id
@@ -523,16 +531,16 @@ def _member(payload: bytes, name: str) -> str:
 
 
 def milliseconds(span: timedelta) -> int:
-    """A span in whole milliseconds, rounded up. Raises TypeError."""
+    """Convert a duration to whole milliseconds, rounding up. Raises TypeError."""
     if not isinstance(span, timedelta):
         raise TypeError(f"expected timedelta, got {type(span).__name__}")
     return -(-span // _MILLISECOND)
 
 
 def moment_ms(moment: datetime, epoch: datetime) -> int:
-    """A moment in Unix milliseconds, rounded up. Raises TypeError or ValueError."""
+    """Convert a datetime to Unix milliseconds, rounding up. Raises TypeError or ValueError."""
     if not isinstance(moment, datetime):
         raise TypeError(f"expected datetime, got {type(moment).__name__}")
     if moment.tzinfo is None:
-        raise ValueError("a moment needs a time zone: use UTC")
+        raise ValueError("the datetime must have a time zone: use UTC")
     return milliseconds(moment - epoch)

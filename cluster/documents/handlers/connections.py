@@ -1,12 +1,11 @@
-"""The connections that a document was told about: the state behind `@on.connect` and `@on.disconnect`.
+"""A document's set of open connections, which backs `@on.connect` and `@on.disconnect`.
 
-They are in a hidden field of the state, under the same journal as everything else. So chain, snapshots, replay and upgrades
-contain them. Author code cannot reach the field, and views never show it. The state makes each connect and disconnect count
-once: a connect of a connection that is present, and a disconnect of one that is not, change nothing, however often leaders
-propose them.
+The set is stored in a hidden state field and journaled like any other field, so the digest chain, snapshots, replay and
+upgrades include it. Document code cannot access the field, and views never show it. The set makes connects and disconnects
+idempotent: connecting a known connection or disconnecting an unknown one has no effect, however often leaders propose it.
 
-Invariant: a connection is in the state if and only if its connect handler ended in OK and its disconnect handler has not
-run. Classes without such handlers do not have the field.
+Invariant: a connection is in the state if and only if its connect handler succeeded and its disconnect handler has not run.
+Classes without these handlers do not have the field.
 """
 
 from __future__ import annotations
@@ -26,21 +25,21 @@ if TYPE_CHECKING:
     from cluster.documents.handlers.context import Command
 
 CONNECTIONS_FIELD: Final = "-connections"
-"""Not a legal attribute name, so no author's field can have it and no author code can reach it."""
+"""This is not a valid attribute name, so document code can neither declare nor access it."""
 
 
 def connection_fields() -> dict[str, FieldSpec]:
-    """The hidden field of classes with connection handlers: names of connections, with their principals."""
+    """The hidden field of classes with connection handlers, which maps connection names to principals."""
     return {CONNECTIONS_FIELD: field_spec(CONNECTIONS_FIELD, dict[str, Principal], owner=Record)}
 
 
-# It stands for a handler that a class lacks. Clients of a class without a constructor have the docstring.
+# The default for a handler that a class does not define. Its docstring appears in the clients of a class without a constructor.
 def do_nothing(document: Document, ctx: Command) -> None:
     """Create the document."""
 
 
 class DocumentConnections(Mapping[str, Principal]):
-    """The connections of one document that are present. See runtime.Instance."""
+    """The open connections of one document, as a mapping from connection name to principal. See runtime.Instance."""
 
     __slots__ = ("_root", "_settings")
 
@@ -63,16 +62,18 @@ class DocumentConnections(Mapping[str, Principal]):
         return len(self._known)
 
     def expect(self, channel: str, payload: bytes, sender: Principal) -> str:
-        """The connection that a command names. Raises ConnectionUnchanged when a connect names one that is present, or a
-        disconnect names one that is not present or is another principal's.
+        """Return the connection that a connect or disconnect command refers to.
+
+        Raises ConnectionUnchanged for a connect of a known connection, and for a disconnect of one that is unknown or belongs
+        to another principal.
         """
         connection = str(canonical_json.decode(payload).get("connection"))
         owner = self._known.get(connection)
         if channel == CONNECT_CHANNEL:
             if owner is not None:
-                raise ConnectionUnchanged(f"{connection} is connected")
+                raise ConnectionUnchanged(f"{connection} is already connected")
         elif owner != sender:
-            raise ConnectionUnchanged(f"{connection} is no connection of {sender}")
+            raise ConnectionUnchanged(f"{connection} is not an open connection of {sender}")
         return connection
 
     def come(self, connection: str, who: Principal) -> None:
@@ -90,11 +91,11 @@ class DocumentConnections(Mapping[str, Principal]):
 
 
 def connection_payload(connection: str) -> bytes:
-    """The payload of a command that names a connection."""
+    """Encode the payload of a connect or disconnect command."""
     return canonical_json.encode({"connection": connection})
 
 
 def connection_of(payload: bytes) -> str:
-    """The connection that such a payload names."""
+    """Return the connection name in the payload of a connect or disconnect command."""
     decoded: dict[str, Any] = canonical_json.decode(payload)
     return str(decoded["connection"])

@@ -1,17 +1,17 @@
-"""`Command`: everything that a write handler may observe beside the state. All of it is carried by the command itself.
+"""The handler context `Command`: every input of a write handler other than the state. The logged command carries all of it.
 
-The random stream is a contract, so that anybody can recompute what a document drew. For purpose P (at most 16 bytes) and
-counter i = 0, 1, 2, ... block i is
+The random stream is specified, so that a third party can reproduce a document's random values. For purpose P (at most 16 bytes)
+and counter i = 0, 1, 2, ... block i is
 
     BLAKE2b(i as 8 bytes little-endian, key=seed, person=P, digest_size=64)
 
-and the stream is the blocks one after the other. `ctx.random` reads purpose `moot.random`, `ctx.new_id` purpose `moot.id`,
-row ids of tables purpose `moot.row`, ids of asks purpose `moot.ask`. An integer of n bytes is read little-endian.
-`below(n)` reads the fewest whole bytes that hold n - 1, shifts the excess low bits off, and reads again while the value is
-not below n. So all values are equally likely.
+and the stream is the concatenation of the blocks. `ctx.random` uses the purpose `moot.random`, `ctx.new_id` uses `moot.id`,
+table row ids use `moot.row`, and ask ids use `moot.ask`. Integers are read little-endian. `below(n)` uses rejection sampling,
+so it is uniform: it reads the fewest whole bytes that can hold n - 1, shifts off the excess low bits, and repeats until the
+value is below n.
 
-Invariant: equal invocations give equal draws in every process and on every Python. Nothing here reads a clock or the
-system's randomness.
+Invariant: equal invocations produce equal random values in every process and Python version. This module reads neither a clock
+nor the system's entropy source.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ _BLOCK_BYTES: Final = 64
 
 
 def first_block(seed: bytes, purpose: bytes) -> bytes:
-    """The first 64 bytes of a Stream, for those who need no more."""
+    """Return the first 64 bytes of a Stream, for callers that need no more."""
     return hashlib.blake2b(bytes(8), key=seed, person=purpose, digest_size=_BLOCK_BYTES).digest()
 
 
 class Stream:
-    """The random stream of one seed and purpose."""
+    """A deterministic stream of pseudorandom bytes, derived from a seed and a purpose."""
 
     __slots__ = ("_at", "_block", "_counter", "_purpose", "_seed")
 
@@ -80,7 +80,7 @@ class Stream:
         return bytes(taken)
 
     def integer(self, count: int) -> int:
-        """The next `count` bytes as a number."""
+        """The next `count` bytes as a little-endian integer."""
         return int.from_bytes(self.read(count), "little")
 
 
@@ -100,7 +100,7 @@ class Random:
         The distribution is uniform. Raises ValueError if `stop` is not positive.
         """
         if stop <= 0:
-            raise ValueError("the range to draw from is empty")
+            raise ValueError("cannot choose a random number from an empty range")
         bits = (stop - 1).bit_length()
         count = (bits + 7) // 8
         charge(2 + count // 8)
@@ -140,11 +140,11 @@ class Random:
         items = _in_order(items)
         check_affordable(2 * len(items) // ITEMS_PER_STEP)
         if METER.semantics >= 4:
-            k = max(k, 0)  # a negative charge would add to the budget
+            k = max(k, 0)  # a negative charge would increase the budget
             weights = None if weights is None else list(islice(weights, len(items) + 1))
         ends = list(accumulate(weights if weights is not None else [1] * len(items)))
         if len(ends) != len(items) or not all(isinstance(end, int) for end in ends):
-            raise ValueError("there is one weight for each item, a whole number")
+            raise ValueError("weights must have one integer for each item")
         charge_items(2 * len(items))
         charge(k * (1 + len(items).bit_length()))
         return [items[bisect(ends, self.below(ends[-1] if ends else 0))] for _ in range(k)]
@@ -156,8 +156,8 @@ class Random:
 
     def bytes(self, count: int) -> bytes:
         """Random bytes."""
-        if count < 0 and METER.semantics >= 4:  # a negative charge would add to the budget
-            raise ValueError("the number of bytes is negative")
+        if count < 0 and METER.semantics >= 4:  # a negative charge would increase the budget
+            raise ValueError("the number of bytes must not be negative")
         charge_items(16 + count)
         return self._stream.read(count)
 
@@ -167,7 +167,7 @@ class Random:
         Raises IndexError if it is empty.
         """
         if not items:
-            raise IndexError("nothing to choose from")
+            raise IndexError("cannot choose from an empty collection")
         items = _in_order(items)
         return items[self.below(len(items))]
 
@@ -177,7 +177,7 @@ class Random:
         The algorithm is Fisher-Yates, from the end.
         """
         if isinstance(items, Table | OrderedSet) and METER.semantics >= 2:
-            raise TypeError(f"{type(items).__name__} keeps its order: shuffle a list of its items")
+            raise TypeError(f"cannot shuffle this {type(items).__name__} in place: shuffle a list of its items")
         for at in range(len(items) - 1, 0, -1):
             other = self.below(at + 1)
             items[at], items[other] = items[other], items[at]
@@ -188,7 +188,7 @@ class Random:
         Their order is random. Raises ValueError if there are too few.
         """
         if not 0 <= count <= len(items):
-            raise ValueError("there are not so many items to choose from")
+            raise ValueError("the sample size must be between 0 and the number of items")
         charge_items(len(items))
         pool = list(items)
         for at in range(count):
@@ -198,7 +198,7 @@ class Random:
 
 
 def _in_order(items: Collection[T]) -> Sequence[T]:
-    """The items by position. Tables and ordered sets have an order, but are indexed by name or not at all."""
+    """Return the items as a sequence. Tables and ordered sets are ordered, but cannot be indexed by position."""
     if isinstance(items, Table | OrderedSet) and METER.semantics >= 2:
         charge(len(items))
         return list(items)
@@ -220,7 +220,7 @@ class Maybe(Generic[T]):
     position: Position | None = field(default=None, kw_only=True, compare=False, repr=False)
 
     def __bool__(self) -> bool:
-        """As true as its value: no answer is no consent, and neither is False. In code of format 1 every Maybe is true."""
+        """The truth value of `value`, so both a missing answer and False are falsy. In format 1, every Maybe is truthy."""
         return METER.semantics < 2 or bool(self.value)
 
     def get(self, default: D) -> T | D:
@@ -229,23 +229,23 @@ class Maybe(Generic[T]):
 
 
 NOTHING: Final[Maybe[Any]] = Maybe()
-"""The Maybe without a value."""
+"""The empty Maybe."""
 
 
 class OwnDocument(Protocol):
-    """The document that a command runs on."""
+    """The interface through which a handler's context accesses its own document."""
 
     @property
     def key(self) -> str:
-        """Its name in its space."""
+        """The document's key within its space."""
         ...
 
     def send(self, message: Message, key: str, payload: bytes, then: str, at: ItemId, until_ms: int, creates: bool) -> str:
-        """Put an item into the outbox and return its id. See handlers/outbox.py."""
+        """Add a message to the outbox and return its id. See handlers/outbox.py."""
         ...
 
     def take_back(self, item: str) -> int:
-        """Take back what has not run. Returns how many items there are of that id."""
+        """Withdraw a message unless it has already run. Returns 1 if the outbox has this id, otherwise 0."""
         ...
 
 
@@ -360,7 +360,7 @@ class Command(FlowCalls):
         """
         every_ms = milliseconds(interval)
         if interval < EVERY_MIN:
-            raise ValueError(f"an alarm rings at most every {EVERY_MIN // timedelta(milliseconds=1)} ms")
+            raise ValueError(f"the interval of an alarm must be at least {EVERY_MIN // timedelta(milliseconds=1)} ms")
         due_ms = self._moot_invocation.now_ms + every_ms
         if start is not None:
             check_newer()
@@ -394,25 +394,27 @@ class Command(FlowCalls):
     def _arm(self, due_ms: int, every_ms: int, handler: Callable[..., object], args: tuple[object, ...], id: str | None) -> str:
         charge(8)
         if self._armed is None:
-            raise TypeError("an @on.alarm handler of this document is needed, such as self.name")
+            raise TypeError("expected an @on.alarm handler of this document, such as self.name")
         if not due_ms <= EPOCH_MS_MAX:
-            raise ValueError("an alarm rings before the year 10000")
+            raise ValueError("an alarm must fire before the year 10000")
         self._made += 1
         return self._armed.arm(max(due_ms, 0), every_ms, handler, args, id, made_id(self.index, self._made))
 
     def _moot_end_of(self, within: timedelta, what: str) -> int:
-        """When this time is over, in Unix milliseconds. what: is possible until then. Raises TypeError or ValueError.
+        """Return the deadline that is `within` from now, in Unix milliseconds. Raises TypeError or ValueError.
 
-        Time that has passed ends at once, as for `at`: a flow that waits for the rest of a time limit may go on a little late.
+        what: the subject of the error message.
+        A deadline in the past expires immediately, as with `at`, because a flow that waits for the remainder of a timeout may
+        have resumed slightly late.
         """
         now_ms = self._moot_invocation.now_ms
         end_ms = now_ms + milliseconds(within)
         if METER.semantics >= 3:
             end_ms = max(end_ms, now_ms)
         elif end_ms <= now_ms:
-            raise ValueError(f"{what} longer than no time, and at most until the year 9999")
+            raise ValueError(f"{what} must be positive and end before the year 10000")
         if end_ms > EPOCH_MS_MAX:
-            raise ValueError(f"{what} longer than no time, and at most until the year 9999")
+            raise ValueError(f"{what} must be positive and end before the year 10000")
         return end_ms
 
     # Asks
@@ -448,9 +450,9 @@ class Command(FlowCalls):
         charge(8)
         if step:
             check_newer(3)
-        due_ms = self._moot_end_of(within, "an answer is waited for")
+        due_ms = self._moot_end_of(within, "the timeout of an ask")
         if self._armed is None:
-            raise TypeError("an @on.answer handler of this document is needed, such as self.name")
+            raise TypeError("expected an @on.answer handler of this document, such as self.name")
         if self._asks is None:
             self._asks = ask_ids(self._moot_invocation.seed)
         id = next(self._asks)
@@ -484,14 +486,14 @@ class Command(FlowCalls):
         if step:
             check_newer(3)
         if on_missing not in ("refuse", "create"):
-            raise ValueError('on_missing is "create" or "refuse"')
+            raise ValueError('on_missing must be "create" or "refuse"')
         found = message_of(message)
         target = target_of(key)
-        until_ms = 0 if within is None else self._moot_end_of(within, "it may run")
+        until_ms = 0 if within is None else self._moot_end_of(within, "the timeout of a message")
         handler = ""
         if then is not None:
             if self._armed is None:
-                raise TypeError("an @on.answer handler of this document is needed, such as self.name")
+                raise TypeError("expected an @on.answer handler of this document, such as self.name")
             handler = self._armed.answering(then)
         self._made += 1
         at = (self._moot_invocation.epoch, self.index, self._made)
@@ -523,7 +525,7 @@ Context = Command
 
 
 def ask_ids(seed: bytes) -> Iterator[str]:
-    """The ids of what the command with this seed asks, in order."""
+    """Yield the ids of the asks that the command with this seed makes, in order."""
     stream = Stream(seed, b"moot.ask")
     while True:
         yield str(_uuid(stream))
@@ -534,7 +536,7 @@ def _uuid(stream: Stream) -> UUID:
 
 
 class RowIds(Struct, gc=False):
-    """The source of row ids for a journal. It costs next to nothing until an id is needed."""
+    """A generator of table row ids for one command. It is lazy, because most commands need none."""
 
     seed: bytes
     stream: Stream | None = None
@@ -544,5 +546,6 @@ class RowIds(Struct, gc=False):
         if not self.unused:
             if self.stream is None:
                 self.stream = Stream(self.seed, b"moot.row")
-            self.unused = list(unpack(">8Q", self.stream.read(_BLOCK_BYTES)[::-1]))  # the next id is the last
+            # reversed, because ids are popped from the end
+            self.unused = list(unpack(">8Q", self.stream.read(_BLOCK_BYTES)[::-1]))
         return self.unused.pop()

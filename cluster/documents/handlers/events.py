@@ -1,16 +1,16 @@
-"""`ctx.emit`: events that are shown once to those who watch, and are not stored.
+"""Ephemeral events (`ctx.emit`), which are delivered once to current viewers and are not stored.
 
     class Rolled(Event):
         face: int
 
     ctx.emit(Rolled(ctx.random.integer(1, 6)), to=self.may_hear)
 
-An event leaves with its command; a command that is rolled back emits nothing. Its JSON form is made at once, so later
-changes of the object have no effect. The gate and the policy `to` must admit a viewer both right after the command and when the
-event is delivered. The policy gets a copy of the event: JSON does not tell everything, such as the bytes of a Blob.
+An event is published only if its command succeeds. It is encoded as JSON immediately, so later changes to the object have no
+effect. The gate and the policy `to` must admit a viewer both right after the command and at delivery. The policy receives a
+copy of the event object, because the JSON omits some data, such as the bytes of a Blob.
 
-Invariant: emitting changes neither the state nor the answer nor the chain, so replicas without viewers need not know of it.
-The shard's feed delivers events to viewers.
+Invariant: events do not affect the state, the result or the digest chain, so replicas without viewers can ignore them. The
+shard's feed delivers events to viewers.
 """
 
 from __future__ import annotations
@@ -35,16 +35,19 @@ if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
 
 EVENTS_MAX: Final = 32
-"""Events of one command."""
+"""The maximum number of events per command."""
 EVENTS_BYTES_MAX: Final = 16 * 1024
-"""Bytes of all events of one command, as JSON."""
+"""The maximum total size of one command's events, as JSON."""
 EMIT_STEPS: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
 class _Emitted:
-    """size: of the body with its hidden fields. shown: the event as it was emitted, for a policy that takes it.
-    is_bound: Python has resolved the policy already.
+    """An event that the running command has emitted, buffered until the command succeeds.
+
+    size: the size of the body, including hidden fields.
+    shown: a copy of the event as emitted, if the policy takes it as an argument.
+    is_bound: whether the policy was passed as a bound method, so that Python has already resolved overrides.
     """
 
     name: str
@@ -59,20 +62,20 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     """Add an event to the running command. Raises TypeError. Exhausts the budget `events` when there are too many."""
     charge(EMIT_STEPS)
     if not isinstance(event, Event) or type(event) is Event:
-        raise TypeError(f"what is emitted is an object of a class that derives from Event, not {type(event).__name__}")
+        raise TypeError(f"an event must be an instance of a subclass of Event, not {type(event).__name__}")
     policy = None if to is None else getattr(to, "__func__", to)
     if policy is not None and not (is_policy(policy) and callable(policy)):
-        raise TypeError("whom an event is for is said by a @read.policy, such as self.may_hear")
+        raise TypeError("the `to` of an event must be a @read.policy, such as self.may_hear")
     is_bound = policy is not to
     is_own = isinstance(getattr(to, "__self__", None), Document)
     if is_bound and METER.semantics >= 4 and not is_own:
-        raise TypeError("whom an event is for is said by a policy of the document, and not by that of another object")
+        raise TypeError("the `to` of an event must be a policy of the document, not of another object")
     if inspect.isfunction(policy) and (
         misuse := wrong_parameters(policy) or (None if is_own else wrong_self(policy, Document))
     ):
         if METER.semantics >= 4:
             raise TypeError("; ".join(misuse))
-        policy, is_bound = NOBODY, True  # the command of older code must replay, so only its event is withheld
+        policy, is_bound = NOBODY, True  # older formats must replay unchanged, so withhold the event instead of failing
     charge_traversal(event)
     body, size = encode_event(event)
     charge_items(size)
@@ -81,13 +84,13 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
         METER.exhaust("events")
     shown = None
     if policy is not None and policy is not NOBODY and takes_subject(policy):
-        with uncounted():  # it was paid for with the body
+        with uncounted():  # already charged with the body
             shown = event._clone()
     METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown, is_bound)]
 
 
 def take(evaluator: Evaluator) -> list[Emission]:
-    """The events of a command that has just ended in OK, each with the check who gets it."""
+    """Remove and return the events of a command that has just succeeded, each with its access check."""
     emitted, METER.emitted = METER.emitted, []
     emissions = []
     for one in emitted:
@@ -99,7 +102,10 @@ def take(evaluator: Evaluator) -> list[Emission]:
 
 
 class _Audience:
-    """See runtime.Audience."""
+    """The access check for one event's viewers, which combines the gate and the event's policy.
+
+    Implements `runtime.Audience`.
+    """
 
     __slots__ = ("_admits", "_evaluator", "_policy", "_revision")
 

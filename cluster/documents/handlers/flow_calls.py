@@ -1,7 +1,7 @@
-"""What handlers and flows call to start, to wait and to give up: a part of `ctx`. flows.py does the work.
+"""The methods of `ctx` that start flows and wait in them. flows.py implements them.
 
-In an `async def` of a document, `ctx.sleep` and the like are rewritten before they run (see sandbox/flow_syntax.py). So their
-bodies here only say that they are in the wrong place.
+In an `async def` of a document, calls such as `ctx.sleep` are rewritten before they run (see sandbox/flow_syntax.py). Their
+bodies here only raise an error for a call outside a flow.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ C = TypeVar("C")
 Arguments = TypeVarTuple("Arguments")
 
 FLOWS_MAX: Final = 1_024
-"""Flows that wait in one document."""
+"""The maximum number of suspended flows per document."""
 VARIABLES_BYTES_MAX: Final = 64 * 1024
-"""Of one flow."""
+"""The maximum size of one flow's serialized variables."""
 
 
 class Cancelled(Exception):
@@ -35,38 +35,44 @@ class Cancelled(Exception):
 
 
 class Waiting(Protocol[T_co]):
-    """Something that a flow can wait for."""
+    """An operation that a flow can await."""
 
     def __await__(self) -> Generator[Any, Any, T_co]: ...
 
 
 class Asked(Waiting[T_co], Protocol[T_co]):
-    """A question. id: what workers and pages know it by."""
+    """A pending ask that a flow can await.
+
+    id: the id by which workers and clients refer to the ask.
+    """
 
     @property
     def id(self) -> str: ...
 
 
 class Pause(Waiting[None], Protocol):
-    """Time that passes. id: what `ctx.cancel` takes."""
+    """A timer that a flow can await.
+
+    id: the id to pass to `ctx.cancel`.
+    """
 
     @property
     def id(self) -> str: ...
 
 
 class Wait(str):
-    """The id of a question, an alarm or a message that a flow can wait for."""
+    """The id of an ask, alarm or message that a flow can await."""
 
     __slots__ = ()
 
     @property
     def id(self) -> str:
-        """The id as plain text."""
+        """The id as a plain string."""
         return str(self)
 
 
 class Sent(Wait, Generic[T]):
-    """The id of what was sent. A flow can wait for what comes of it."""
+    """The id of a sent message. A flow can await it to get the message's result."""
 
     __slots__ = ()
 
@@ -76,7 +82,10 @@ class Sent(Wait, Generic[T]):
 
 
 class Group:
-    """Several things to wait for. how: "list" or "tuple" of all results, or "first". "one" stands for a single thing."""
+    """A group of operations that a flow awaits together, as created by `ctx.all` and `ctx.first`.
+
+    how: "list" or "tuple" to collect all results, "first" for the first result, or "one" for a single operation.
+    """
 
     __slots__ = ("how", "parts")
 
@@ -85,7 +94,7 @@ class Group:
 
 
 class FlowCalls:
-    """The part of `ctx` for flows."""
+    """The mixin that provides the flow methods of `ctx`."""
 
     __slots__ = ()
 
@@ -147,15 +156,15 @@ class FlowCalls:
         check_newer(3)
         group = Group("first", list(waits) if _are_alone(waits) else list_of(waits[0]))
         if not group.parts:
-            raise ValueError("there is nothing to wait for")
+            raise ValueError("ctx.first needs at least one operation to wait for")
         return group
 
 
 def _are_alone(waits: tuple[Any, ...]) -> bool:
-    """Whether several things are given as arguments, and not as one list."""
+    """Whether the operations were passed as separate arguments rather than as one iterable."""
     return len(waits) != 1 or isinstance(waits[0], str) or not isinstance(waits[0], Iterable)
 
 
 def _refuse_outside(name: str) -> NoReturn:
     check_newer(3)
-    raise TypeError(f"only a flow can wait: write `await ctx.{name}(...)` in an `async def` of the document")
+    raise TypeError(f"cannot wait outside a flow: write `await ctx.{name}(...)` in an `async def` of the document")

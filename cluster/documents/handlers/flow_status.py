@@ -1,4 +1,4 @@
-"""Shows the flows of a document, read from its dump without its code: for operators and for tests."""
+"""Reads the status of a document's flows from its dump, without loading its code. Used by operators and tests."""
 
 from __future__ import annotations
 
@@ -14,12 +14,16 @@ from cluster.documents.handlers.outbox import MADE_ID, OUTBOX_FIELD
 
 @dataclass(frozen=True, slots=True)
 class FlowStatus:
-    """A flow that waits.
+    """The status of a suspended flow.
 
-    at: the await, "checkout.receipt". by: who has started it. above: the flow that waits for this one; empty if none does.
-    since: when it began to wait. waits_for: what it waits for, in words. failures: how often the part behind the await has
-    failed, and error the id of the newest failure. due: when something happens by itself: a time limit, a pause that ends, or
-    another attempt.
+    at: the await at which it is suspended, such as "checkout.receipt".
+    by: the principal that started it.
+    above: the id of the parent flow that awaits it, or empty.
+    since: when it was suspended.
+    waits_for: human-readable descriptions of the operations that it awaits.
+    failures: how many times the code after the await has failed.
+    error: the id of the latest failure.
+    due: the time of the next timeout, end of a sleep, or retry.
     """
 
     id: str
@@ -34,19 +38,27 @@ class FlowStatus:
 
 
 class _Alarm(msgspec.Struct):
+    """The field of a stored alarm that a flow's status report needs."""
+
     due: int
 
 
 class _Ask(msgspec.Struct):
+    """The fields of a stored ask that a flow's status report needs."""
+
     to: str
     due: int
 
 
 class _Item(msgspec.Struct):
+    """The field of a stored outbox message that a flow's status report needs."""
+
     to: str
 
 
 class _Flow(msgspec.Struct):
+    """The fields of a stored flow that its status report needs."""
+
     at: str
     above: str
     by: str
@@ -61,6 +73,8 @@ _FIELDS = {"alarms": ALARMS_FIELD, "asks": ASKS_FIELD, "outbox": OUTBOX_FIELD, "
 
 
 class _Held(msgspec.Struct, rename=_FIELDS):
+    """The hidden fields of a document's dump that are needed to report the status of its flows."""
+
     alarms: dict[str, _Alarm] = {}
     asks: dict[str, _Ask] = {}
     outbox: dict[str, _Item] = {}
@@ -71,13 +85,13 @@ _decode = msgspec.msgpack.Decoder(_Held).decode
 
 
 def flows_in(state: bytes) -> list[FlowStatus]:
-    """The flows in the dump of a document, oldest first."""
+    """Return the flows in a document's dump, oldest first."""
     held = _decode(state)
     return [_status(held, id, held.flows[id]) for id in sorted(held.flows, key=_began)]
 
 
 def _began(id: str) -> list[int]:
-    """The command that began a flow, and its number there."""
+    """The sort key of a flow: the index of the command that started it, and its sequence number within that command."""
     return [int(number) for number in id.removeprefix(MADE_ID).split(".")]
 
 
@@ -91,11 +105,11 @@ def _status(held: _Held, id: str, flow: _Flow) -> FlowStatus:
 
 
 def _told(held: _Held, id: str) -> str:
-    """What a flow waits for, in words."""
+    """Describe an awaited operation for operators."""
     if id in held.asks:
-        return f"an answer of {held.asks[id].to}"
+        return f"an answer from {held.asks[id].to}"
     if id in held.outbox:
-        return f"what comes of a message to {held.outbox[id].to}"
+        return f"the result of a message to {held.outbox[id].to}"
     return f"{held.flows[id].at.partition('.')[0]} {id}" if id in held.flows else "time"
 
 
@@ -104,5 +118,5 @@ def _moment(ms: int) -> datetime:
 
 
 def retry_of(id: str) -> str:
-    """The id of the alarm that runs a part of a flow again."""
+    """The id of the alarm that retries a flow's failed segment."""
     return f"{id}!"

@@ -1,21 +1,23 @@
-"""Flows: functions of a document that wait. sandbox/flows.py has rewritten them, so that they can be entered at each await.
+"""The runtime of flows (durable workflows). sandbox/flows.py rewrites each into a function that can be entered at any await.
 
-A flow that waits is a value in a hidden field: the name of its step, the variables that are read later, and what it waits for.
-The questions, alarms and messages themselves are where those of handlers are. Each names a handler that continues the flow, in
-the same command. So a part between two awaits is a command like any other, and is undone like any other.
+A suspended flow is a value in a hidden state field: the name of its await, its live variables, and the ids of the operations
+that it awaits. The asks, alarms and messages themselves are stored with those of ordinary handlers. Each refers to a handler
+that resumes the flow within the same command. A segment (the code between two awaits) is therefore an ordinary command, and is
+rolled back like one.
 
-    start, begin -> part -> suspend                  the flow waits
-    resume -> wake -> part -> suspend, or the end    then the flow above goes on, if one waits for this one
+    start, begin -> segment -> suspend                  the flow is suspended
+    resume -> wake -> segment -> suspend, or return     on return, the parent flow resumes, if there is one
 
-If a part fails, it is undone, and what had come is kept. An alarm runs the part again, later each time. Whatever
-would cancel a flow with a kept answer first runs that part, and is refused if it still fails (see kept_answers.py).
-Answers that a flow stops waiting for before its code has received them go back to their workers (see held_answers.py).
+If a segment fails, it is rolled back and its input is retained. An alarm retries it with exponential backoff. Any command that
+would cancel a flow with a retained answer first retries the segment, and is refused if it still fails (see kept_answers.py). If
+a flow stops waiting before its code has received an answer, the answer is returned to its worker (see held_answers.py).
 
-Nothing is run again to find out where a flow was, as engines do that keep a history of results: the history would grow, and new
-code would have to repeat what the old code did. A frame of the interpreter cannot be stored, and differs between versions.
+Unlike workflow engines that record a history of results, this one never re-executes code to recover a flow's position: the
+history would grow, and new code would have to repeat the actions of the old code. Interpreter frames are not an option either,
+because they cannot be serialized and differ between Python versions.
 
-Invariant: each flow waits for something that is pending, or for a flow below it. What it no longer waits for is withdrawn in
-the same command.
+Invariant: every flow awaits a pending operation or a child flow. An operation that it no longer awaits is cancelled in the same
+command.
 """
 
 from __future__ import annotations
@@ -48,26 +50,32 @@ if TYPE_CHECKING:
     from cluster.documents.handlers.alarms import PendingHandlers
 
 WAITS_FIELD: Final = "-waits"
-"""Not a legal attribute name, so no author's field can have it and no author code can reach it."""
+"""This is not a valid attribute name, so document code can neither declare nor access it."""
 
 FAILED_MS, FAILED_MS_MAX = 5_000, 3_600_000
-"""When a part that has failed runs again: each time after twice as long."""
+"""The initial and maximum delay before a failed segment is retried. The delay doubles with each failure."""
 UPGRADE_STEPS: Final = 1_000
-"""Steps that each flow adds to the budget of an upgrade."""
+"""The number of steps that each flow adds to the budget of an upgrade."""
 _HALTING: Final = (MemoryError, RecursionError, SystemError)
-"""Errors that are no result of the author's code."""
+"""Errors that are not a deterministic result of the document's code, and so must propagate."""
 
 
 class Flow(Record):
-    """A flow that waits.
+    """A suspended flow, as stored in the document's state.
 
-    at: the step, "checkout.receipt". above: the flow that waits for this one; empty if none does. by: who has started it.
-    since: when it began to wait, in Unix milliseconds.
-    variables: see kept_values.py. classes: those of the author that are in them.
-    how: one, list, tuple or first. waits: the ids of what it waits for. results: what has come of these, by their place.
-    came: what had come when the part behind the step failed: the id, the handler, its payload, and the refusal. Where it waits
-    for all, four more follow for each other result that could not be taken. failures: how often that was. error: the id of
-    the newest one.
+    at: the await at which it is suspended, such as "checkout.receipt".
+    above: the id of the parent flow that awaits it, or empty.
+    by: the principal that started it.
+    since: when it was suspended, in Unix milliseconds.
+    variables: its serialized variables (see kept_values.py).
+    classes: the names of the user-defined classes in the variables.
+    how: "one", "list", "tuple" or "first" (see Group).
+    waits: the ids of the operations that it awaits.
+    results: the results received so far, by position in `waits`.
+    came: the retained input of a failed segment, as four strings: the id, handler, payload and refusal. In a `ctx.all`, four
+    more follow for each further result that could not be processed.
+    failures: how many times the segment has failed.
+    error: the id of the latest failure.
     """
 
     at: str
@@ -85,7 +93,7 @@ class Flow(Record):
 
 
 def flow_fields(semantics: int) -> dict[str, FieldSpec]:
-    """The hidden fields of classes with flows: the flows by their ids, and which flow waits for a question, alarm or item."""
+    """The hidden fields of classes with flows: the flows by id, and the flow that awaits each ask, alarm or message."""
     return {
         FLOWS_FIELD: field_spec(FLOWS_FIELD, dict[str, Flow], owner=Flow),
         WAITS_FIELD: field_spec(WAITS_FIELD, dict[str, str], owner=Flow),
@@ -94,10 +102,13 @@ def flow_fields(semantics: int) -> dict[str, FieldSpec]:
 
 @dataclass(frozen=True, slots=True)
 class StepDeclaration:
-    """One await of a flow.
+    """The declaration of one await in a flow.
 
-    number: by which the function is entered there. line: in its file. text: the source of what it waits for. named: whether the
-    author has named it. kept: the variables that are read later.
+    number: the entry point at which the rewritten function resumes.
+    line: its line in the source file.
+    text: the source of the awaited expression.
+    named: whether the author named it explicitly.
+    kept: the variables that are live after it.
     """
 
     number: int
@@ -110,7 +121,10 @@ class StepDeclaration:
 
 @dataclass(frozen=True, slots=True)
 class FlowDeclaration:
-    """function: can be entered at each step."""
+    """The declaration of a flow and its awaits.
+
+    function: the rewritten function, which can be entered at any await.
+    """
 
     name: str
     function: Callable[..., Any]
@@ -118,7 +132,7 @@ class FlowDeclaration:
 
 
 class Call:
-    """What a flow gives when it is called: it does nothing until it is started or awaited."""
+    """A deferred call of a flow. Like a coroutine object, it does nothing until it is started or awaited."""
 
     __slots__ = ("arguments", "name")
 
@@ -127,12 +141,16 @@ class Call:
 
 
 class Running:
-    """A flow while a part of it runs.
+    """The in-memory state of a flow while one of its segments runs.
 
-    cancelled: whether somebody has cancelled it meanwhile. suspended: whether it has begun to wait, and for what: see Flow.
-    value, error: what an await gives, or raises. variables: those that were kept. failure: why it cannot wait.
-    sharing: the objects that it shares with other flows. below: the flows that it has started for its await and waits for.
-    keeps: the variables with which it has suspended.
+    cancelled: whether it was cancelled while running.
+    suspended: whether it has suspended at an await. `how`, `waits` and `results` are then as in Flow.
+    value, error: the result that the await returns, or the exception that it raises.
+    variables: the restored variables.
+    failure: the error that prevents it from suspending.
+    sharing: the objects that it shares with other flows.
+    below: the child flows that it has started for its current await.
+    keeps: the variables with which it suspended.
     """
 
     __slots__ = (
@@ -174,7 +192,10 @@ class Running:
 
 
 class DocumentFlows:
-    """The flows of one document. answers: None before format 4."""
+    """The flow scheduler of one document, which starts, suspends, resumes and cancels its flows.
+
+    answers: the held answers, or None before format 4.
+    """
 
     __slots__ = ("_continued", "_declaration", "_document", "_pending", "_running", "answers")
 
@@ -185,7 +206,7 @@ class DocumentFlows:
         self.answers = HeldAnswers(document, pending) if declaration.semantics >= 4 else None
         self._running: dict[str, Running] = {}
         self._continued: tuple[Command | None, dict[str, Sharing]] = None, {}
-        """The latest command, and what each flow that it has continued shares."""
+        """The latest command, and the shared objects of each flow that it resumed."""
 
     @property
     def _flows(self) -> Dict[str, Flow]:
@@ -197,16 +218,16 @@ class DocumentFlows:
         waits: Dict[str, str] = self._document._moot_root.get(WAITS_FIELD)
         return waits
 
-    # Starting and waiting
+    # Starting and suspending
 
     def start(self, ctx: Command, flow: Callable[..., Any], args: tuple[Any, ...]) -> str:
         """See Command.start."""
         if getattr(flow, "__self__", None) is not self._document or flow.__name__ not in self._declaration.flows:
-            raise TypeError("a flow of this document is needed: the name of an `async def`, such as self.checkout")
+            raise TypeError("expected a flow of this document: an `async def` method, such as self.checkout")
         return self._start(ctx, flow(ctx, *args), "").id
 
     def _start(self, ctx: Command, call: Call, above: str) -> Running:
-        """Run a flow to its first await, as a part of what calls it."""
+        """Run a flow to its first await, within the current command."""
         charge(8)
         ctx._made += 1
         id = made_id(ctx.index, ctx._made)
@@ -219,7 +240,7 @@ class DocumentFlows:
         return running
 
     def _run(self, running: Running, number: int, given: Mapping[str, Any]) -> None:
-        """Run a part."""
+        """Run one segment, from the entry point `number`."""
         ctx = running.ctx
         before, ctx.sender = ctx.sender, running.by
         try:
@@ -228,11 +249,11 @@ class DocumentFlows:
             ctx.sender = before
         running.failure = running.failure or running.sharing.lost_change()
         if running.failure is not None:
-            self._drop(ctx, running.waits)  # who has started the flow may catch the error
+            self._drop(ctx, running.waits)  # the caller may catch the error, so a rollback cannot be relied on
             raise running.failure
 
     def begin(self, running: Running, awaited: Any) -> bool:
-        """Begin to wait for something. False if its result is there at once."""
+        """Begin an await. Returns False if its result is available immediately."""
         group = awaited if isinstance(awaited, Group) else Group("one", [awaited])
         if running.cancelled:
             running.cancelled = False
@@ -253,7 +274,8 @@ class DocumentFlows:
             raise
         except Exception:
             ids = [*running.waits, *_waits_in(parts[len(running.waits) :])]
-            self._drop(running.ctx, [id for id in ids if id not in self._waits])  # another flow waits for these
+            # spare the operations that another flow awaits
+            self._drop(running.ctx, [id for id in ids if id not in self._waits])
             raise
         if len(running.results) < len(parts):
             return True
@@ -261,7 +283,7 @@ class DocumentFlows:
         return False
 
     def _begun(self, running: Running, place: int, part: Any) -> str:
-        """Begin to wait for one thing, and return its id."""
+        """Begin to await one operation, and return its id."""
         if isinstance(part, Call):
             below = self._start(running.ctx, part, running.id)
             if below.suspended:
@@ -275,14 +297,14 @@ class DocumentFlows:
         return part.id
 
     def _check_free(self, wait: Wait, taken: Container[str] = ()) -> None:
-        """Raise ValueError if a flow waits for this already, and Cancelled if it will never come."""
+        """Raise ValueError if an operation is already awaited, or Cancelled if it is no longer pending."""
         if wait.id in taken or wait.id in self._waits:
-            raise ValueError("this is waited for already")
+            raise ValueError("this operation is already being awaited")
         if not isinstance(wait, Sent) and self._pending.next_ms(wait.id) is None:
             raise Cancelled
 
     def _check_again(self, running: Running, parts: list[Any]) -> None:
-        """The flows below have run to their first await. They may have cancelled this one, or what it is about to wait for."""
+        """Repeat the checks, because the child flows may have cancelled this flow or an operation that it will await."""
         if running.cancelled:
             running.cancelled = False
             raise Cancelled
@@ -291,7 +313,7 @@ class DocumentFlows:
                 self._check_free(part)
 
     def suspend(self, running: Running, step: str, variables: Mapping[str, Any]) -> None:
-        """Keep a flow until what it waits for has come."""
+        """Store a flow in the state until the awaited operations complete."""
         running.suspended = True
         kept = running.flow.steps[step].kept
         running.keeps = {name: variables[name] for name in kept if name in variables}
@@ -299,12 +321,12 @@ class DocumentFlows:
             data, packing = self._packed(running)
             results = {}
             for place, value in running.results.items():
-                # Results are restored one by one, so they cannot refer to objects in the variables.
+                # Results are restored separately, so they cannot refer to objects in the variables.
                 own = Packing(self._document, self._declaration.classes) if self._declaration.semantics >= 4 else packing
                 results[place] = own.packed({"": value})
                 packing.classes |= own.classes
         except (TypeError, ValueError) as error:
-            running.failure = error.with_traceback(author_line())  # raised here, it could be caught by the flow
+            running.failure = error.with_traceback(author_line())  # deferred, so that the flow cannot catch it
             return
         charge_items(len(data) + 64)
         if len(data) > VARIABLES_BYTES_MAX:
@@ -320,7 +342,7 @@ class DocumentFlows:
                 waits.put(id, running.id)
 
     def _packed(self, running: Running) -> tuple[bytes, Packing]:
-        """The variables of a flow as data. Raises TypeError or ValueError."""
+        """Serialize the variables of a flow. Raises TypeError or ValueError."""
         if self._declaration.semantics < 4:
             packing = Packing(self._document, self._declaration.classes)
             return packing.packed(running.keeps), packing
@@ -338,16 +360,16 @@ class DocumentFlows:
         sharing.settle(borrowers)
         for below in waiting:
             if below.sharing.stale:
-                with uncounted():  # it has paid for its variables when it suspended
+                with uncounted():  # the child was charged for its variables when it suspended
                     flow = self._flows[below.id]
                     flow.variables, again = self._packed(below)
                     flow.classes = tuple(dict.fromkeys(flow.classes) | again.classes)
         return data, packing
 
-    # Going on
+    # Resuming
 
     def resume(self, ctx: Command, value: Any) -> None:
-        """Something has come. Continue the flow that waits for it."""
+        """Resume the flow that awaits the operation `ctx.cause`, which has completed with `value`."""
         charge(4)
         if self._declaration.semantics >= 4 and (id := self._waits.get(ctx.cause, "")):
             if is_ask(ctx.cause) and value.present:
@@ -355,13 +377,13 @@ class DocumentFlows:
             elif not self._flows[id].came or self._flows[id].how in _ALL:
                 self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
         id = self._waits.pop(ctx.cause, "")
-        if id:  # else it has gone on meanwhile
+        if id:  # otherwise the flow no longer awaits it
             if self.answers is not None and self._flows[id].how in _ALL:
                 self.answers.hold(ctx.cause)
             self._go_on(ctx, id, ctx.cause, value, None)
 
     def again(self, ctx: Command) -> None:
-        """Run a part again that has failed."""
+        """Retry a failed segment when its retry alarm fires."""
         charge(4)
         if self._declaration.semantics >= 4 and (id := self._waits.get(ctx.cause, "")) and not holds_answer(self._flows[id]):
             self._catch_up(ctx, rivals(self._flows, id, ctx.cause))
@@ -370,7 +392,7 @@ class DocumentFlows:
             self._retry(ctx, id)
 
     def _retry(self, ctx: Command, id: str) -> None:
-        """Continue a flow with what it has kept."""
+        """Resume a flow with its retained input."""
         flow = self._flows[id]
         overtakes = self._declaration.semantics >= 4 and has_priority(self._flows, id)
         came, flow.came = flow.came, ()
@@ -381,18 +403,21 @@ class DocumentFlows:
             self._go_on(ctx, id, cause, value, None, overtakes)
 
     def _check_in_time(self, id: str, ask: str) -> None:
-        """Refuse an answer if a competing branch has kept something: this one would lose, and its sender would not know."""
+        """Refuse an answer if a competing branch has retained input.
+
+        The answer would lose the race without its sender knowing.
+        """
         flows = self._flows
         failed = [flow for flow, _ in races(flows, id, ask) if flow.came] + [flows[each] for each in rivals(flows, id, ask)]
         if failed:
             raise blocked(failed[0].at)
 
     def _catch_up(self, ctx: Command, ids: Iterable[str]) -> None:
-        """Let flows consume the answers that they hold. Refuses the command if one of them fails again."""
+        """Retry failed flows so that they consume their retained answers. Refuses the command if one fails again."""
         refused = ctx._moot_refused
         for id in ids:
             if id in self._running or id not in self._flows or not self._flows[id].came:
-                continue  # an earlier one has continued or cancelled it
+                continue  # an earlier retry resumed or cancelled it
             at = self._flows[id].at
             self._drop(ctx, [retry_of(id)])
             try:
@@ -404,17 +429,17 @@ class DocumentFlows:
         ctx._moot_refused = refused
 
     def _go_on(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None, overtakes: bool = False) -> None:
-        """Continue a flow with a result or an error, then the flow above with what comes of it, and so on.
+        """Resume a flow with a result or an error. If it finishes, resume its parent with its outcome, and so on.
 
-        cause: the one of the things it waits for that has come. Empty if it was cancelled, and waits for nothing any more.
-        overtakes: whether it is a kept answer, which was earlier than what the flows above have kept.
+        cause: the id of the operation that completed, or empty if the flow was cancelled and no longer awaits anything.
+        overtakes: whether the result is a retained answer that arrived before the input that its ancestors have retained.
         """
         while True:
             if id in self._running:
-                raise RuntimeError("a flow cannot cancel what it is about to wait for")
+                raise RuntimeError("a flow cannot cancel an operation that it is about to await")
             flow = self._flows[id]
             if cause and flow.came and flow.how not in _ALL and (not overtakes or holds_answer(flow)):
-                return  # something else was first, and its part runs again
+                return  # another branch won the race, and its segment will be retried
             if error is None and not self._complete(ctx, id, cause, value):
                 return
             running = Running(self, self._declaration.flows[flow.at.partition(".")[0]], ctx, id, flow.above, flow.by)
@@ -441,11 +466,11 @@ class DocumentFlows:
             id, cause = running.above, id
 
     def _complete(self, ctx: Command, id: str, cause: str, value: Any) -> bool:
-        """Whether a flow has all that it waits for, now that this has come."""
+        """Record one result, and return whether the flow now has all the results that it awaits."""
         flow = self._flows[id]
         if flow.how not in _ALL:
             return True
-        below = self._continued_by(ctx).get(cause) or Sharing()  # a flow that has ended returns what was lent to it
+        below = self._continued_by(ctx).get(cause) or Sharing()  # a finished child returns the objects that it borrowed
         packing = Packing(self._document, self._declaration.classes, borrowed=below.borrowed)
         result = packing.packed({"": value} | below.hidden(), below.marks() if self._declaration.semantics >= 4 else None)
         flow.results.put(flow.waits.index(cause), result)  # type: ignore[attr-defined]
@@ -454,7 +479,7 @@ class DocumentFlows:
         return len(flow.results) == len(flow.waits)
 
     def _continue(self, running: Running, flow: Flow, cause: str) -> None:
-        """Run the next part of a flow that has waited."""
+        """Restore a suspended flow and run its next segment."""
         ctx, results = running.ctx, flow.results
         charge_items(len(flow.variables))
         ended: dict[int, dict[str, Any]] = {}
@@ -470,7 +495,7 @@ class DocumentFlows:
         if cause:
             retry = [retry_of(running.id)] if flow.came else []
             self._drop(ctx, [*retry, *(id for place, id in enumerate(flow.waits) if id != cause and place not in results)])
-        if self._declaration.semantics >= 4:  # the flows that were just cancelled have returned what was lent to them
+        if self._declaration.semantics >= 4:  # restore only after the cancelled children returned their loans
             variables = self._shared_variables(running, flow, ended)
         running.variables = tuple([variables.get(name, UNSET) for name in step.kept])
         if running.cancelled:
@@ -485,7 +510,7 @@ class DocumentFlows:
         return self._continued[1]
 
     def _shared_variables(self, running: Running, flow: Flow, ended: Mapping[int, Mapping[str, Any]]) -> dict[str, Any]:
-        """The variables of a flow, with the objects that the flows below it have returned. ended: results of a `ctx.all`."""
+        """Restore a flow's variables, including the objects that its children returned. ended: the results of a `ctx.all`."""
         continued = self._continued_by(running.ctx)
         below = {id: continued[id] for id in flow.waits if id in continued}
         below |= {flow.waits[place]: Sharing.of(result) for place, result in ended.items()}
@@ -498,10 +523,10 @@ class DocumentFlows:
     def _restored(self, data: bytes, returned: Mapping[str, Sequence[Any]] | None = None) -> dict[str, Any]:
         return Restoring(self._document, self._declaration.classes, returned or {}).restored(data)
 
-    # Giving up
+    # Cancellation
 
     def cancel(self, ctx: Command, id: str) -> int:
-        """Raise Cancelled where a flow waits, and in all flows below it. Returns how many there are of that id."""
+        """Raise Cancelled in a flow and all its descendants. Returns 1 if the flow exists, otherwise 0."""
         self._consume_answers(ctx, id)
         if id not in self._running and id not in self._flows:
             return 0
@@ -509,7 +534,7 @@ class DocumentFlows:
         return 1
 
     def interrupt(self, ctx: Command, id: str) -> bool:
-        """Raise Cancelled where a flow waits for this question or alarm. Returns False if none does."""
+        """Raise Cancelled in the flow that awaits this ask or alarm. Returns False if there is no such flow."""
         if id in self._waits and self._pending.next_ms(id) is not None:
             self._consume_answers(ctx, self._waits[id])
         flow = self._waits.get(id, "")
@@ -519,14 +544,14 @@ class DocumentFlows:
         return True
 
     def _consume_answers(self, ctx: Command, id: str) -> None:
-        """Prepare to cancel a flow: it and the flows below it consume the answers that they hold. That may end them."""
+        """Let a flow and its descendants consume their retained answers before cancellation. They may finish as a result."""
         if self._declaration.semantics >= 4:
             self._catch_up(ctx, holders(self._flows, [id]))
 
     def _cancel(self, ctx: Command, id: str, *, heard: bool) -> None:
-        """heard: whether the flow above, if there is one, hears what comes of it."""
+        """Cancel a flow and its descendants, deepest first. heard: whether its parent, if any, receives the outcome."""
         flows, found = self._flows, [id]
-        for each in found:  # it grows meanwhile
+        for each in found:  # breadth-first: the list grows during iteration
             found += [below for below in flows[each].waits if below in flows] if each in flows else []
         for each in reversed(found):
             tells = heard and each == id
@@ -540,22 +565,24 @@ class DocumentFlows:
                 self._go_on(ctx, each, "", None, Cancelled())
 
     def _withdraw(self, id: str, cancel: Callable[[str], object]) -> None:
-        """Let nothing come any more for which a flow waits."""
+        """Cancel all operations that a flow awaits, and its retry alarm."""
         waits = self._waits
         for each in (*self._flows[id].waits, retry_of(id)):
             if waits.pop(each, ""):
                 cancel(each)
 
     def stop(self, id: str, take_back: Callable[[str], int], now_ms: int) -> None:
-        """End a flow and those below it, without their code: an operator says so. take_back: takes back a message. Raises
-        ValueError if that is not possible.
+        """Terminate a flow and its descendants on an operator's request, without running their code.
+
+        take_back: withdraws a message from the outbox.
+        Raises ValueError if the flow does not exist or has a parent.
         """
         flows, found = self._flows, [id]
         if id not in flows:
-            raise ValueError(f"no flow {id} waits")
+            raise ValueError(f"there is no suspended flow {id}")
         if flows[id].above:
-            raise ValueError(f"{flows[id].above} waits for {id}: stop that one")
-        for each in found:  # it grows meanwhile
+            raise ValueError(f"flow {flows[id].above} awaits {id}: stop the parent flow instead")
+        for each in found:  # breadth-first: the list grows during iteration
             found += [below for below in flows[each].waits if below in flows]
             self._withdraw(each, lambda what: self._pending.cancel(what) or take_back(what))
             if self.answers is not None:
@@ -564,24 +591,24 @@ class DocumentFlows:
             del flows[each]
 
     def _drop(self, ctx: Command, ids: Iterable[str]) -> None:
-        """Wait no longer for these."""
+        """Stop awaiting these operations, and cancel them."""
         for id in ids:
             self._waits.pop(id, "")
             if self._declaration.semantics >= 4 and id in self._flows and id not in self._running:
-                self._flows[id].above = ""  # the flow above no longer takes its result
+                self._flows[id].above = ""  # the parent no longer receives its result
                 self._consume_answers(ctx, id)
             if id in self._flows or id in self._running:
                 self._cancel(ctx, id, heard=False)
             else:
                 ctx.cancel(id)
 
-    # Parts that have failed
+    # Failed segments
 
     def keep(self, cause: str, run: Invocation, refused: str) -> bool:
-        """The part behind a step has failed, and was undone. Keep what had come, and run the part again later. Returns False if
-        no flow takes it.
+        """Retain the input of a segment that failed and was rolled back, and schedule a retry.
 
-        run: of the handler that continued the flow.
+        run: the invocation of the handler that resumed the flow.
+        Returns False if no flow accepts the input.
         """
         id = self._waits.pop(cause, "")
         flow = self._flows.get(id)
@@ -591,7 +618,7 @@ class DocumentFlows:
         if not flow.came or (flow.how in _ALL and cause != retry):
             flow.came += (cause, run.channel, run.payload.decode(), refused)
         elif cause != retry and self._declaration.semantics >= 4:
-            return False  # something else was first
+            return False  # another branch won the race
         if self.answers is not None:
             self.answers.hold(cause)
         pause_ms = min(FAILED_MS << min(flow.failures, 20), FAILED_MS_MAX)
@@ -602,7 +629,10 @@ class DocumentFlows:
         return True
 
     def take_over(self, moved: Callable[[list[Any]], list[Any]], now_ms: int) -> None:
-        """The document has new code. Parts that have failed run again at once. moved: the new way to a place of the state."""
+        """Migrate the flows to upgraded code, and schedule an immediate retry of failed segments.
+
+        moved: maps an old path in the state to the new one.
+        """
         for id, flow in self._flows.items():
             METER.grant(UPGRADE_STEPS + len(flow.variables))
             flow.variables = with_places(flow.variables, moved)
@@ -613,36 +643,36 @@ class DocumentFlows:
 
     @property
     def names(self) -> frozenset[str]:
-        """What new code must have: the steps at which flows wait, and the classes of what they keep."""
+        """The names that new code must define: the awaits at which flows are suspended, and the classes of their variables."""
         return needed_by((flow.at, flow.classes) for flow in self._flows.values())
 
 
 _ALL: Final = ("list", "tuple")
-"""How a flow waits for all of several things, by what it gets then."""
+"""The values of `how` for `ctx.all`, named after the type of its result."""
 
 
 def _together(how: str, values: list[Any]) -> Any:
-    """What an await gives for several values."""
+    """Combine the values into the result of an await."""
     return tuple(values) if how == "tuple" else values if how == "list" else values[0]
 
 
 def _waits_in(parts: Iterable[Any]) -> list[str]:
-    """The ids of questions, alarms and messages."""
+    """The ids of the asks, alarms and messages among these operations."""
     return [part.id for part in parts if isinstance(part, Wait)]
 
 
-# What the rewritten functions call
+# Runtime support for the rewritten functions
 
 
 class _Unset:
-    """Stands for a variable that was not set."""
+    """The sentinel for a flow variable that was unbound when the flow suspended."""
 
 
 UNSET: Final = _Unset()
 
 
 def _steps(table: tuple[tuple[Any, ...], ...]) -> Callable[[Any], Any]:
-    """Decorates the function that can be entered at each step."""
+    """Return a decorator that attaches a FlowDeclaration to a rewritten function."""
 
     def decorate(function: Any) -> Any:
         name = function.__name__.removesuffix(MACHINE)
@@ -654,7 +684,7 @@ def _steps(table: tuple[tuple[Any, ...], ...]) -> Callable[[Any], Any]:
 
 def _call(ctx: object, name: str, arguments: dict[str, Any]) -> Call:
     if not isinstance(ctx, Command):
-        raise TypeError(f"{name} takes ctx first")
+        raise TypeError(f"the first argument of {name} must be ctx")
     return Call(name, arguments)
 
 
@@ -663,7 +693,7 @@ def _rest(items: Iterable[Any]) -> Rest:
 
 
 def _handles(function: Any) -> Any:
-    """Decorates a handler that continues a flow."""
+    """Decorate a generated handler that resumes a flow."""
     takes_value = "value" in function.__code__.co_varnames
     function.__annotations__ |= {"ctx": Command, "return": None}
     function._moot_answered = lambda hints: hints.get("value")
@@ -671,7 +701,10 @@ def _handles(function: Any) -> Any:
 
 
 def _hears(message: Callable[[], Any]) -> Callable[[Any], Any]:
-    """Decorates the handler for what comes of a message. message: gives it when all classes are complete."""
+    """Return a decorator for the generated handler that receives a message's result.
+
+    message: returns the message's handler. It is called only after all classes are defined.
+    """
 
     def decorate(function: Any) -> Any:
         _handles(function)._moot_answered = lambda _: get_type_hints(message())["return"]
@@ -687,8 +720,9 @@ def flows_of(cls: type) -> dict[str, FlowDeclaration]:
 
 
 def with_answer(function: Any, hints: dict[str, Any]) -> dict[str, Any]:
-    """The types of a handler of answers. In a flow, the author names only that of the answer, or the message. Raises what that
-    expression raises.
+    """Complete the type hints of a generated answer handler, because a flow names only the answer's type or the message.
+
+    Propagates any exception from evaluating that expression.
     """
     answered = getattr(function, "_moot_answered", None)
     if answered is None or not hints:
@@ -715,11 +749,11 @@ BUILTINS: Final[dict[str, Any]] = {
     "@resume": lambda document, ctx, value=None: ctx._armed.flows.resume(ctx, value),
     "@again": lambda document, ctx: ctx._armed.flows.again(ctx),
 }
-"""By the names that no author can write."""
+"""The helpers that rewritten functions call, under names that document code cannot spell."""
 
 
 def _received(running: Running) -> Any:
-    """What an await gives."""
+    """Return the result of an await, or raise its exception."""
     error, running.error = running.error, None
     if error is not None:
         raise error

@@ -1,10 +1,10 @@
-"""Answers that a document has accepted for a flow, but that no code of the author has received yet.
+"""Answers that a document has accepted for a flow, but that the flow's code has not received yet.
 
-A `ctx.all` collects answers until it is complete, and a flow keeps an answer whose part has failed. Their senders were told
-that they count. So from format 4 on, the document holds each with its request, and sends it back in an undo ask if the flow
-stops waiting for it. See `runtime.UNDO_PREFIX`.
+A `ctx.all` collects answers until it is complete, and a flow retains an answer whose segment failed. These answers have already
+been acknowledged to their senders. From format 4 on, the document therefore stores each with its request, and returns it to the
+sender in an undo ask if the flow stops waiting for it. See `runtime.UNDO_PREFIX`.
 
-Invariant: a held answer is either passed to its flow or becomes an undo ask, in the command in which the flow stops waiting.
+Invariant: in the command in which a flow stops waiting, each held answer is either passed to the flow or becomes an undo ask.
 """
 
 from __future__ import annotations
@@ -26,14 +26,18 @@ if TYPE_CHECKING:
 
 ANSWERS_FIELD: Final = "-answers"
 UNDO_WITHIN_MS: Final = 7 * 86_400_000
-"""How long an undo ask waits for a worker."""
+"""The timeout of an undo ask."""
 _NAMED_MAX: Final = 20
 
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class HeldAnswer(Record):
-    """by: the principal that has answered. request, value: canonical JSON."""
+    """An acknowledged answer that its flow has not received yet, stored so that it can be undone.
+
+    by: the principal that answered.
+    request, value: the request and the answer, as canonical JSON.
+    """
 
     by: Principal
     request: bytes
@@ -41,12 +45,15 @@ class HeldAnswer(Record):
 
 
 def answer_fields() -> dict[str, FieldSpec]:
-    """The hidden field with the held answers, by the ids of their asks."""
+    """The hidden field that stores held answers by ask id."""
     return {ANSWERS_FIELD: field_spec(ANSWERS_FIELD, dict[str, HeldAnswer], owner=HeldAnswer)}
 
 
 class HeldAnswers:
-    """The held answers of one document. They cost no steps, so a handler that fits its budget in format 3 still does."""
+    """The answers that one document has acknowledged but not yet passed to its flows.
+
+    Tracking them costs no steps, so a handler that fits its budget in format 3 also fits it in format 4.
+    """
 
     __slots__ = ("_arrived", "_document", "_pending")
 
@@ -61,11 +68,11 @@ class HeldAnswers:
         return held
 
     def arrive(self, id: str, ask: Ask, payload: bytes) -> None:
-        """Remember the ask that the next command closes, because it leaves the state before the flow continues."""
+        """Record the ask that the next command closes, because it is removed from the state before the flow resumes."""
         self._arrived = id, ask.to, ask.request, payload
 
     def hold(self, cause: str) -> None:
-        """Hold the input of the running command, if it is an answer. cause: the id of what the flow has waited for."""
+        """Store the input of the running command, if it is an answer. cause: the id of the awaited operation."""
         if self._arrived is not None and self._arrived[0] == cause:
             _, by, request, payload = self._arrived
             if (value := _members(payload).get("value")) is not None:
@@ -73,7 +80,7 @@ class HeldAnswers:
                     self._held.put(cause, HeldAnswer(by, request, bytes(value)))
 
     def consume(self, ids: Iterable[str]) -> None:
-        """Forget the answers to these asks: the flow receives them. Ids of other things are ignored."""
+        """Remove the answers to these asks, because the flow is receiving them. Other ids are ignored."""
         with uncounted():
             held = self._held
             for id in ids:
@@ -81,7 +88,7 @@ class HeldAnswers:
                     del held[id]
 
     def send_back(self, ids: Iterable[str], now_ms: int) -> None:
-        """Turn the answers to these asks into undo asks. Ids of other things are ignored."""
+        """Turn the answers to these asks into undo asks. Other ids are ignored."""
         with uncounted():
             held = self._held
             for id in ids:
@@ -92,8 +99,9 @@ class HeldAnswers:
 
 
 def lost_with(root: StateRoot) -> str:
-    """A report of the answers that nothing undoes if the document is deleted; empty if there are none. It omits their values,
-    because it outlives the document.
+    """Report the answers that would never be undone if the document were deleted. Empty if there are none.
+
+    The report omits their values, because it outlives the document.
     """
     with uncounted():
         held = root.raw(ANSWERS_FIELD)._moot_parts() if root.is_set(ANSWERS_FIELD) else ()
@@ -103,4 +111,6 @@ def lost_with(root: StateRoot) -> str:
     if not lost:
         return ""
     more = f", and {len(lost) - _NAMED_MAX} more" if len(lost) > _NAMED_MAX else ""
-    return f"AnswersDropped: the document was deleted, so nothing undoes these answers: {', '.join(lost[:_NAMED_MAX])}{more}"
+    return (
+        f"AnswersDropped: the document was deleted, so these answers will not be undone: {', '.join(lost[:_NAMED_MAX])}{more}"
+    )

@@ -1,10 +1,10 @@
-"""Finds the flows that hold a kept answer, and the flows that compete with them in a `ctx.first`.
+"""Finds the flows that retain an answer for a failed segment, and the flows that race with them in a `ctx.first`.
 
-If the part behind an answer fails, the flow keeps the answer and the sender is told that it counts. So nothing may cancel that
-flow before the part has succeeded. flows.py enforces this from format 4 on.
+If the segment that processes an answer fails, the flow retains the answer and the sender still gets an acknowledgement. The
+flow must therefore not be cancelled until the segment has succeeded. flows.py enforces this from format 4 on.
 
-Invariant: of the competing branches of one `ctx.first`, at most one holds an answer, and it arrived before anything that the
-others have kept.
+Invariant: at most one branch of a `ctx.first` retains an answer, and that answer arrived before any input that the other
+branches have retained.
 """
 
 from __future__ import annotations
@@ -25,29 +25,32 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class FlowBlocked(Refused):
-    """A part of a flow has failed, and must succeed first."""
+    """A part of a flow has failed, and must succeed first.
+
+    The refusal of a command that would cancel or overtake a flow whose failed segment is still being retried.
+    """
 
 
 def blocked(at: str) -> FlowBlocked:
-    """Refuse the running command, even if the author's code catches the error. at: the step of the flow that has failed."""
+    """Refuse the running command, even if document code catches the error. at: the await whose segment failed."""
     refusal = FlowBlocked(f"the code behind {at} has failed and must succeed first: see `moot space errors`")
     METER.refusal = METER.refusal or refusal
     return refusal
 
 
 def is_ask(id: str) -> bool:
-    """Whether the id of something that a flow waits for is that of an ask."""
+    """Whether the id of an awaited operation belongs to an ask."""
     return not id.startswith(MADE_ID)
 
 
 def holds_answer(flow: Flow) -> bool:
-    """Whether the part of a flow that has failed has an answer as its input."""
+    """Whether the retained input of a flow's failed segment includes an answer."""
     came = flow.came
     return any(is_ask(came[at]) and "value" in _members(came[at + 2]) for at in range(0, len(came), 4))
 
 
 def has_priority(flows: Mapping[str, Flow], id: str) -> bool:
-    """Whether the failed part of a flow goes before what the flows above it have kept."""
+    """Whether a flow's failed segment takes precedence over the input that its ancestors have retained."""
     if holds_answer(flows[id]):
         return True
     while id in flows and not flows[id].results:
@@ -56,19 +59,20 @@ def has_priority(flows: Mapping[str, Flow], id: str) -> bool:
 
 
 def holders(flows: Mapping[str, Flow], ids: Iterable[str]) -> list[str]:
-    """The failed flows that must succeed before these flows are cancelled. Ids of other things are ignored.
+    """Return the failed flows that must succeed before the given flows can be cancelled. Other ids are ignored.
 
-    First those that hold an answer. Then those on which a `ctx.all` depends that has collected results, which may be answers.
+    Flows that retain an answer come first. They are followed by failed flows at or below a `ctx.all` that has collected
+    results, because those results may be answers.
     """
     found = [(id, bool(flows[id].results)) for id in ids if id in flows]
-    for id, collected in found:  # it grows meanwhile
+    for id, collected in found:  # breadth-first: the list grows during iteration
         found += [(below, collected or bool(flows[below].results)) for below in flows[id].waits if below in flows]
     answered = {id: None for id, _ in found if holds_answer(flows[id])}
     return [*answered, *(id for id, collected in found if collected and flows[id].came and id not in answered)]
 
 
 def races(flows: Mapping[str, Flow], id: str, cause: str) -> Iterator[tuple[Flow, list[str]]]:
-    """Each `ctx.first` that something may decide, with its other branches. id: the flow that waits for `cause`."""
+    """Yield each `ctx.first` that `cause` could decide, with its other branches. id: the flow that awaits `cause`."""
     while id in flows:
         flow = flows[id]
         if flow.how == "first":
@@ -77,5 +81,5 @@ def races(flows: Mapping[str, Flow], id: str, cause: str) -> Iterator[tuple[Flow
 
 
 def rivals(flows: Mapping[str, Flow], id: str, cause: str) -> list[str]:
-    """The flows that hold an answer, and that would be cancelled if `cause` won its races."""
+    """Return the flows that retain an answer and would be cancelled if `cause` won its races."""
     return holders(flows, [each for _, others in races(flows, id, cause) for each in others])

@@ -1,7 +1,7 @@
-"""The types of containers that flows keep, as data.
+"""Serializes the types of containers in flow variables.
 
-The list in a record or in a message checks and converts its elements, and a plain list does not. So a flow that keeps such a
-container also keeps its type. A description is the name of a type, or a list of a tag and further descriptions.
+A list in a record or message validates and converts its elements, unlike a plain list. A flow that stores such a container must
+therefore store its type too. A type description is either a type name, or a list of a tag and nested descriptions.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _GENERIC: Final[dict[str, Any]] = {"list": list, "dict": dict, "ordered": Ordere
 
 
 def describe(kind: StateType) -> Any:
-    """The description of a type."""
+    """Return the serializable description of a type."""
     match kind:
         case ListType():
             return ["list", describe(kind.item)]
@@ -50,7 +50,7 @@ def describe(kind: StateType) -> Any:
 
 
 def empty_container(description: Any, classes: Mapping[str, type]) -> Any:
-    """An empty container of this type. None if new code has removed a class that the description names."""
+    """Create an empty container of the described type. Returns None if an upgrade removed a class that it refers to."""
     try:
         kind: Any = state_type(_annotation(description, classes), owner=Record)
     except (KeyError, TypeError):

@@ -1,15 +1,15 @@
-"""Variables of flows as data: the form in which they wait.
+"""Serializes the variables of suspended flows.
 
-Numbers, texts and None are themselves. Everything else is a list that begins with a tag. An object of the state is kept as
-the way to it: later it is the same one, with the content that it then has. Lists, dictionaries, sets and records that
-several variables share are one object later, too. Objects of the author's classes are JSON as in messages, so newer code reads
-them by the same rules.
+Numbers, strings and None are stored as they are. Every other value is a list that starts with a tag. An object in the
+document's state is stored as its path, so the resumed flow sees the same object with its current content. Lists, dictionaries,
+sets and records that several variables share are still shared afterwards. Instances of user-defined classes are stored as JSON,
+as in messages, so upgraded code reads them by the same rules.
 
-From format 4 on, what that JSON leaves out follows it: the parts of a record that are also elsewhere, and the fields of
-immutable objects that the state would convert, such as a local time.
+From format 4 on, the JSON is followed by the data that it loses: the nested objects of a record that are also referenced
+elsewhere, and the fields of immutable objects that the state would convert, such as a local time.
 
-Invariant: `restored` gives what equals the values that `packed` was given, except for what is in the state. The data does not
-tell whether two immutable values are one object: that differs between a replica that has loaded them and one that has not.
+Invariant: `restored` returns values equal to those passed to `packed`, except for objects in the state. The encoding never
+records whether two immutable values are identical, because that depends on whether a replica has reloaded them.
 """
 
 from __future__ import annotations
@@ -56,14 +56,14 @@ _LENT: Final = ">"
 _MAPPINGS: Final[dict[str, type]] = {"counter": Counter, "ordered dict": OrderedDict, "dict": dict}
 _MUTABLE: Final[tuple[type, ...]] = (Node, dict, list, PlainSet)
 _MICROSECOND: Final = timedelta(microseconds=1)
-_IN_LIST: Final = "it is an element of a list, which has no name of its own: keep its position, or use a Table"
+_IN_LIST: Final = "it is a list element, which has no stable path in the state: keep its index, or use a Table"
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 
 
 class Gone:
-    """Stands for a value of the state that was removed while the flow waited. Whatever is done with it raises StaleHandle."""
+    """A placeholder for a state object that was removed while a flow was suspended. Any use of it raises StaleHandle."""
 
     __slots__ = ("_moot_place",)
 
@@ -72,7 +72,7 @@ class Gone:
 
     def _refuse(self, *_: object) -> NoReturn:
         place = ".".join(str(step) for step in object.__getattribute__(self, "_moot_place"))
-        raise StaleHandle(f"{place} was removed while the flow waited: keep its key, and look whether it is there")
+        raise StaleHandle(f"{place} was removed while the flow waited: keep its key, and check whether it still exists")
 
     __getattr__ = __setattr__ = __getitem__ = __setitem__ = __delitem__ = __contains__ = _refuse
     __iter__ = __len__ = __bool__ = __eq__ = __str__ = __repr__ = _refuse
@@ -80,7 +80,7 @@ class Gone:
 
 
 class Rest:
-    """The items that a loop has still before it."""
+    """A serializable iterator over the remaining items of a `for` loop in a flow."""
 
     __slots__ = ("items", "place")
 
@@ -97,7 +97,10 @@ class Rest:
 
 
 class Packing:
-    """Makes data of the values that wait together. classes: the names of the author's classes among them."""
+    """A serializer for the variables of one suspended flow, which preserves aliasing between them.
+
+    classes: the names of the user-defined classes that it has encountered.
+    """
 
     def __init__(
         self,
@@ -106,31 +109,34 @@ class Packing:
         lend: Callable[[Any], tuple[str, int] | None] | None = None,
         borrowed: Iterable[int] = (),
     ) -> None:
-        """lend: gives the flow below that will return an object, and its position there; None if there is none.
+        """lend: returns the child flow that borrows an object and the object's position there, or None if no child does.
 
-        borrowed: the ids of objects that another flow may have put into a list of the state.
+        borrowed: the ids of objects that another flow may have added to a list in the state.
         """
         self.classes: dict[str, None] = {}
         self._document = document
         self._known = classes
         self._lend = lend
         self._copyable = set(borrowed)
-        """The objects that wait as copies if they are in a list of the state, where they cannot be found again."""
+        """The objects that are stored as copies if they are inside a list in the state, where they have no stable path."""
         self._copies: set[int] = set()
         self._shared: dict[int, tuple[int, Any]] = {}
-        """The number of each object that may be met again, by its id. With the object, so that the id stays its own."""
+        """The number of each mutable object seen so far, by id.
+
+        The entry references the object so that its id is not reused.
+        """
         self._parts: dict[int, tuple[int, tuple[Any, ...], Any]] = {}
-        """The same for the parts of records: the number of the record, and the path from there."""
+        """The objects nested in records, by id: the record's number, the path within the record, and the object."""
 
     @property
     def objects(self) -> dict[int, Any]:
-        """The mutable objects that have been packed, by their ids."""
+        """The mutable objects serialized so far, by id."""
         return {key: entry[-1] for key, entry in (*self._shared.items(), *self._parts.items())}
 
     def packed(self, values: Mapping[str, Any], marks: Mapping[str, Callable[[Any], bool]] | None = None) -> bytes:
-        """Values by the names of their variables. Raises TypeError, which names the variable, for what cannot wait.
+        """Serialize variables by name. Raises TypeError, naming the variable, for a value that cannot be stored.
 
-        marks: hidden variables. Each lists the mutable objects among the values that its function selects.
+        marks: hidden variables to add. Each lists the serialized mutable objects that satisfy its predicate.
         """
         found = {}
         METER.sends, before = True, METER.sends
@@ -139,8 +145,8 @@ class Packing:
                 try:
                     found[name] = self._of(value, 0)
                 except (TypeError, ValueError) as error:
-                    what = name if name == LENT or " " not in name else f"what is left of `{name}`"
-                    raise TypeError(f"{what} cannot wait: {error}") from None
+                    what = name if name == LENT or " " not in name else f"the remaining items of `{name}`"
+                    raise TypeError(f"{what} cannot be kept across an await: {error}") from None
             for name, selects in (marks or {}).items():
                 copies = self._copies if name == COPIED else ()
                 if marked := tuple(value for key, value in self.objects.items() if key in copies or selects(value)):
@@ -157,14 +163,14 @@ class Packing:
         if kind is int:
             return value if -(1 << 63) <= value < 1 << 64 else ["int", str(value)]
         if depth > DEPTH_MAX:
-            raise ValueError(f"it is nested more than {DEPTH_MAX} deep")
+            raise ValueError(f"it is nested more than {DEPTH_MAX} levels deep")
         if isinstance(value, Node) and (place := self._place_of(value)) is not None:
             return [_PLACE, place]
         if isinstance(value, Gone):
             return [_PLACE, object.__getattribute__(value, "_moot_place")]
         if value is self._document:
             return ["self"]
-        if kind is datetime:  # the state has moments in UTC, but a variable may have a local time
+        if kind is datetime:  # the state stores times in UTC, but a variable may hold a local time
             offset = value.utcoffset()
             zone = None if offset is None else [offset // _MICROSECOND, value.tzname()]
             return ["moment", value.replace(tzinfo=None).isoformat(), zone]
@@ -185,7 +191,7 @@ class Packing:
         if kind is FrozenSet:
             return ["frozenset", [self._of(each, depth) for each in value]]
         if kind is DefaultDict:
-            raise TypeError("it is a defaultdict, which holds a function: keep a dict of it")
+            raise TypeError("it is a defaultdict, which holds a function: convert it to a dict")
         if not issubclass(kind, _MUTABLE):
             return [_IMMUTABLE, self._author_class(value, kind), _json_of(value), *self._converted(value, depth)]
         if self._lend is None or (loan := self._lend(value)) is None:
@@ -220,7 +226,10 @@ class Packing:
         return packed if kind is None else [_TYPED, describe(kind), packed]
 
     def _register_parts(self, node: Node, number: int, path: tuple[Any, ...]) -> list[tuple[tuple[Any, ...], Node]]:
-        """Let later variables refer to the parts of a record. Returns those that are also elsewhere, with their paths."""
+        """Register a record's nested objects for later references.
+
+        Returns those also referenced elsewhere, with their paths.
+        """
         found: list[tuple[tuple[Any, ...], Node]] = []
         for slot, part in node._moot_parts():
             at = (*path, slot)
@@ -233,12 +242,12 @@ class Packing:
         return found
 
     def _is_state(self, part: Node) -> bool:
-        """Whether a part of a record can be found in the state again."""
+        """Whether an object nested in a record has a stable path in the state."""
         self._copyable.add(id(part))
         return self._place_of(part) is not None
 
     def _converted(self, value: Any, depth: int) -> list[Any]:
-        """The fields of an immutable object that its JSON would change: name and value of each."""
+        """Return the name and value of each field of an immutable object that a JSON round trip would change."""
         if METER.semantics < 4:
             return []
         kind = state_type(type(value), owner=type(value))
@@ -249,7 +258,7 @@ class Packing:
         return [[name, self._of(getattr(value, name), depth)] for name in names]
 
     def _author_class(self, value: Any, kind: type) -> str:
-        """The name of the class of an author's object. Raises TypeError if it is none that the state could hold."""
+        """Return the name of a user-defined object's class. Raises TypeError if the state could not store that class."""
         if self._known.get(kind.__name__) is not kind or isinstance(value, Exception):
             raise TypeError(_instead_of(value))
         charge_traversal(value)
@@ -257,7 +266,7 @@ class Packing:
         return kind.__name__
 
     def _place_of(self, value: Node) -> list[Any] | None:
-        """The way from the document to a value of its state. None for one that is not there."""
+        """Return the path from the document to a value in its state, or None if the value is not in the state."""
         found: list[Any] = []
         node, in_list, copyable = value, False, False
         while not node._moot_is_root:
@@ -268,7 +277,7 @@ class Packing:
             in_list = in_list or isinstance(above, List)
             if in_list and METER.semantics < 4:
                 raise TypeError(_IN_LIST)
-            if not in_list:  # the slot may say 1.00 where the key is 1.0, but only until the document is loaded
+            if not in_list:  # use the stored key: until a reload, the slot may be 1.00 where the key is 1.0
                 found.append(self._of(above._moot_present(node._slot) if isinstance(above, Dict) else node._slot, 0))
             node = above
         if node is not self._document._moot_root:
@@ -285,7 +294,7 @@ _CONTAINERS: Final[dict[str, tuple[type, ...]]] = {"list": (list, List), "set": 
 
 
 def _json_of(value: Any) -> bytes:
-    """An object of a class, as messages have it. Raises TypeError or ValueError."""
+    """Encode an object as JSON, as in messages. Raises TypeError or ValueError."""
     kind = state_type(type(value), owner=type(value))
     return canonical_json.encode(kind.to_json(value if isinstance(value, Record) else kind.admit(value)))
 
@@ -296,24 +305,25 @@ def _fields_of(kind: object) -> Sequence[str]:
 
 
 def _instead_of(value: object) -> str:
-    """Why a value cannot wait, and what to keep instead."""
+    """Explain why a value cannot be stored across an await, and what to store instead."""
     if isinstance(value, Exception):
-        return f"it is a {type(value).__name__}: keep its text, or what it carries"
+        return f"it is a {type(value).__name__}: keep its message or its fields instead"
     if isinstance(value, Blob):
         return "it is a Blob: keep it in a field"
     if isinstance(value, Table):
         return "it is a Table that is not in the state: keep it in a field"
     if isinstance(value, Lazy) or hasattr(value, "__next__"):
-        return "it is an iterator: keep a list"
+        return "it is an iterator: convert it to a list"
     if callable(value):
-        return "it is a function or a class: name it again behind the await"
-    return f"it is a {name_of(type(value))}: keep what it is made from"
+        return "it is a function or a class: assign it again after the await"
+    return f"it is a {name_of(type(value))}: keep the values needed to recreate it"
 
 
 class Restoring:
-    """Makes values again of the data that `Packing` has made.
+    """A deserializer for the flow variables that `Packing` has serialized.
 
-    classes: those of the author, by name. returned: the objects that were lent to each flow below, as they are now.
+    classes: the user-defined classes, by name.
+    returned: the current values of the objects that each child flow borrowed.
     """
 
     def __init__(self, document: Document, classes: Mapping[str, type], returned: Mapping[str, Sequence[Any]]) -> None:
@@ -323,7 +333,7 @@ class Restoring:
         self._shared: list[Any] = []
 
     def restored(self, data: bytes) -> dict[str, Any]:
-        """Values by the names of their variables. Raises TypeError or ValueError if the code does not know their classes."""
+        """Deserialize variables by name. Raises TypeError or ValueError if the current code does not match their classes."""
         return {name: self._of(packed) for name, packed in _decode(data).items()}
 
     def _of(self, packed: Any) -> Any:
@@ -338,7 +348,7 @@ class Restoring:
         return self._filled(None, tag, parts[0])
 
     def _filled(self, made: Any, tag: str, items: list[Any]) -> Any:
-        """Fill an empty container, or a plain one if it is None."""
+        """Fill the empty container `made`, or a new plain container if it is None."""
         if made is None:
             made = (_MAPPINGS.get(tag) or _CONTAINERS[tag][0])()
         self._shared.append(made)
@@ -355,14 +365,14 @@ class Restoring:
         count = len(self._shared)
         try:
             return self._filled(empty_container(description, self._classes), *packed)
-        except (TypeError, StaleHandle):  # an element is Gone, or new code has changed its class
+        except (TypeError, StaleHandle):  # an element is Gone, or an upgrade changed its class
             del self._shared[count:]
             return self._filled(None, *packed)
 
     def _object(self, name: str, json: bytes, *converted: list[Any]) -> Any:
         kind = self._classes.get(name)
         if kind is None:
-            raise TypeError(f"the flow has kept a {name}, which the new code does not have")
+            raise TypeError(f"the flow has stored a {name}, which the new code does not define")
         declared = state_type(kind, owner=kind)
         made = declared.from_json(canonical_json.decode(json))
         if not converted:
@@ -379,7 +389,7 @@ class Restoring:
         for path, packed in elsewhere:
             *above, slot = map(self._of, path)
             part, holder = self._of(packed), _below(record, above)
-            # If the part has left the state or new code has changed its type, the record keeps the copy from its JSON.
+            # If the object was removed from the state or an upgrade changed its type, the record keeps the copy from its JSON.
             if not isinstance(part, Gone) and not isinstance(holder, Gone):
                 with suppress(TypeError, AttributeError, LookupError):
                     setattr(holder, slot, part) if isinstance(holder, Record) else holder.__setitem__(slot, part)
@@ -391,10 +401,10 @@ class Restoring:
         return returned[place] if place < len(returned) else own
 
     def _at(self, place: list[Any]) -> Any:
-        """What is at a place of the state now."""
+        """Return the current value at a path in the state, or Gone."""
         try:
             found = self._document._moot_root.get(place[0])
-        except AttributeError:  # the field has ended
+        except AttributeError:  # the field no longer exists
             return Gone(place)
         for step in place[1:]:
             if isinstance(found, Table | Dict):
@@ -405,7 +415,7 @@ class Restoring:
 
 
 def _below(record: Any, path: list[Any]) -> Any:
-    """The part of a record at a path. Gone if new code no longer has it."""
+    """Return the object at a path within a record, or Gone if an upgrade removed it."""
     found = record
     try:
         for step in path:
@@ -416,7 +426,7 @@ def _below(record: Any, path: list[Any]) -> Any:
 
 
 def _moment(_: Restoring, text: str, zone: list[Any] | None) -> datetime:
-    """zone: its offset in microseconds, and its name."""
+    """Restore a datetime. zone: the UTC offset in microseconds, and the zone's name."""
     moment = datetime.fromisoformat(text)
     if zone is None:
         return moment
@@ -447,7 +457,7 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
 
 
 def with_places(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes:
-    """The same values after fields got other names. moved: gives the new way to a place."""
+    """Rewrite the state paths in serialized variables after fields were renamed. moved: maps an old path to the new one."""
 
     def walk(packed: Any) -> Any:
         if not isinstance(packed, list):

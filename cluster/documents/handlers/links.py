@@ -1,14 +1,14 @@
-"""What other documents export, as it last arrived: the state behind `link` and `links`.
+"""The latest values that a document has received from the exports of other documents, which back `link` and `links`.
 
-It is in a hidden field of the state, under the same journal as everything else. So chain, snapshots, replay and upgrades
-contain it. Author code cannot reach the field, and views never show it. The leader of the shard follows the sources that the
-document links to, and logs what arrives. The state alone decides whether an update counts: its source must be linked to now,
-and it must be newer than what is there. So no leader can do harm by an update that is late or comes twice.
+The values are stored in a hidden state field and journaled like any other field, so the digest chain, snapshots, replay and
+upgrades include them. Document code cannot access the field, and views never show it. The shard leader subscribes to the linked
+sources and logs their updates. The state alone determines whether an update is applied: its source must currently be linked,
+and it must be newer than the stored value. Late or duplicate updates from any leader are therefore harmless.
 
-A source is named `space.export/key`. Without a space it is in that of the document itself.
+A source is named `space.export/key`. If the space is omitted, it is the document's own.
 
-Invariant: while a source is linked to, its positions only rise. Since rules 4, the command that unlinks a source also drops its
-value: nobody follows it any more, so it could be arbitrarily old when the source is linked again.
+Invariant: while a source is linked, its position never decreases. From log semantics 4 on, the command that unlinks a source
+also drops its value, which is no longer updated and could be arbitrarily stale when the source is linked again.
 """
 
 from __future__ import annotations
@@ -29,19 +29,21 @@ if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
 
 LINKS_FIELD: Final = "-links"
-"""Not a legal attribute name, so no author's field can have it and no author code can reach it."""
+"""This is not a valid attribute name, so document code can neither declare nor access it."""
 WOKEN_FIELD: Final = "-woken"
-"""Only classes with `@on.link` have it. Without their code it says that such a document is followed for while it sleeps."""
+"""Marks documents with `@on.link` handlers, so that a node can follow their links without loading them or their code."""
 KEYS_MAX: Final = 256
-"""Keys that `links` may name."""
+"""The maximum number of keys that `links` may select."""
 KEYS_STEPS_MAX: Final = 10_000
-"""Steps that a link may use to say which documents it means."""
+"""The step budget for computing the keys of a link."""
 
 
 class Received(Record):
-    """value: canonical JSON; empty if the source showed nothing.
+    """The latest value received from one linked document.
 
-    epoch, index: position of the source. at: the index of the command that brought it.
+    value: the value as canonical JSON, or empty if the source exported nothing.
+    epoch, index: the source's position.
+    at: the index of the command that stored the value.
     """
 
     value: bytes
@@ -51,8 +53,12 @@ class Received(Record):
 
 
 class Update(Struct, frozen=True):
-    """What a source shows at a position. link: its name. hops: how many updates had caused each other before this one. present:
-    whether it shows anything. The others are as in Received.
+    """The payload of a link update: a source's exported value at one position.
+
+    link: the name of the source.
+    epoch, index: the source's position.
+    hops: the length of the chain of updates that caused this one.
+    present: whether the source exports a value.
     """
 
     link: str
@@ -72,21 +78,21 @@ _decode = msgspec.json.Decoder(Update).decode
 
 
 def decode_update(payload: bytes) -> Update:
-    """Read the payload of an update. Raises InvalidPayload."""
+    """Decode the payload of an update. Raises InvalidPayload."""
     try:
         return _decode(payload)
     except msgspec.DecodeError as error:
-        raise InvalidPayload(f"that is no update of a link: {error}") from None
+        raise InvalidPayload(f"invalid link update: {error}") from None
 
 
 def link_fields(*, told: bool) -> dict[str, FieldSpec]:
-    """The hidden fields of classes with links: what arrived, by the name of its source. told: whether handlers are told."""
+    """The hidden fields of classes with links: the received values by source. told: whether there are `@on.link` handlers."""
     fields = {LINKS_FIELD: field_spec(LINKS_FIELD, dict[str, Received], owner=Received)}
     return fields | {WOKEN_FIELD: field_spec(WOKEN_FIELD, bool, True, owner=Received)} if told else fields
 
 
 class DocumentLinks:
-    """The links of one document. See runtime.Links."""
+    """The subscriptions of one document to the exports of others, and their latest values. Implements `runtime.Links`."""
 
     __slots__ = ("_evaluator", "_links", "_revision", "_root", "_wanted", "wakes")
 
@@ -96,7 +102,7 @@ class DocumentLinks:
         self._links = links
         self._wanted: dict[str, None] = {}
         self._revision = -1
-        """Of the state for which `_wanted` was computed."""
+        """The state revision for which `_wanted` was computed."""
         self.wakes = any(link.handler for link in links)
         """See runtime.Links."""
 
@@ -106,11 +112,11 @@ class DocumentLinks:
         return received
 
     def received(self, source: str) -> Received | None:
-        """What arrived from a source, for operators."""
+        """Return the latest value from a source, for operators."""
         return self._received.get(source)
 
     def misfit(self, source: str) -> str:
-        """Why the document cannot read what has arrived from a source, for operators; empty if it can."""
+        """Explain to operators why the document cannot decode the latest value from a source. Empty if it can."""
         received = self._received.get(source)
         if received is not None and received.value:
             for link in self._links:
@@ -120,7 +126,7 @@ class DocumentLinks:
 
     @property
     def wanted(self) -> dict[str, None]:
-        """See runtime.Links. A link whose keys cannot be computed has none. While one is aborted, there are no links."""
+        """See runtime.Links. A link whose key function fails has no sources. If one is aborted, the result is empty."""
         evaluator = self._evaluator
         if self._revision != evaluator.revision:
             aborts = evaluator.aborts
@@ -131,7 +137,7 @@ class DocumentLinks:
         return self._linked()
 
     def _linked(self) -> dict[str, None]:
-        """Like `wanted`, for commands. Raises Runaway."""
+        """Like `wanted`, for use in commands. Raises Runaway."""
         if self._revision != self._evaluator.revision:
             found: dict[str, None] = {}
             for link in self._links:
@@ -148,14 +154,14 @@ class DocumentLinks:
         return sources
 
     def handlers(self, source: str) -> list[Channel]:
-        """The handlers that are told of news from a source."""
+        """Return the handlers to call for an update from a source."""
         return [link.handler for link in self._links if link.handler is not None and source in self._sources(link).values()]
 
     def expect(self, payload: bytes) -> Update:
-        """The update in a payload. Raises NotArmed unless its source is linked to, and it is newer than what is there."""
+        """Decode an update. Raises NotArmed unless its source is linked and it is newer than the stored value."""
         update = decode_update(payload)
         if update.link not in self._linked():
-            raise NotArmed(f"nothing links to {update.link}")
+            raise NotArmed(f"the document has no link to {update.link}")
         held = self._received.get(update.link)
         if held is None:
             news = update.present
@@ -163,12 +169,12 @@ class DocumentLinks:
             now, before = (update.epoch, update.index), (held.epoch, held.index)
             news = now > before or (now == before and update.present != bool(held.value))
         if not news:
-            raise NotArmed(f"{update.link} has nothing newer")
+            raise NotArmed(f"the update from {update.link} is not newer than the stored value")
         return update
 
     def lacks(self, payload: bytes) -> bool:
         """See runtime.Links."""
-        if not self.wanted:  # also if that is aborted
+        if not self.wanted:  # also empty if computing the keys was aborted
             return False
         try:
             update = self.expect(payload)
@@ -178,19 +184,22 @@ class DocumentLinks:
         return held is None or held.value != _value_of(update)
 
     def unlinked(self) -> list[str]:
-        """The sources that have a value, but are no longer linked to. Call it between commands. Raises Runaway."""
+        """Return the sources that have a value but are no longer linked. Call this only between commands. Raises Runaway."""
         if not self._received:
             return []
         linked = self._linked()
         return [source for source in self._received if source not in linked]
 
     def drop(self, sources: list[str]) -> None:
-        """Forget the values of these sources."""
+        """Remove the values of these sources."""
         for source in sources:
             del self._received[source]
 
     def take(self, update: Update, index: int) -> None:
-        """Keep an update that `expect` let pass. There is never more than one value for each source that is linked to."""
+        """Store an update that `expect` accepted.
+
+        The number of stored values never grows beyond the number of linked sources.
+        """
         received, value = self._received, _value_of(update)
         charge(4)
         charge_items(len(value))

@@ -1,11 +1,11 @@
-"""The open asks of one document in the order in which they were asked, for each principal, and how much they hold.
+"""An in-memory index of one document's open asks by principal, in creation order, with their total size.
 
-This is an index beside the state. Each call pays for what changes, however many asks are open: a popular document has tens of
+The cost of each call is proportional to the changes rather than to the number of open asks, because a busy document has tens of
 thousands.
 
-Invariant: an entry counts only if the state has an ask of that id. So nothing is removed when an ask ends. Entries that do
-not count are dropped between commands, when they are passed or are the most. `bytes` is exact, also after a rollback, because a
-budget depends on it.
+Invariant: an entry is valid only if the state has an ask with its id, so closing an ask does not remove its entry. Stale
+entries are dropped between commands, when a scan skips them or when they are the majority. `bytes` is always exact, even after
+a rollback, because a budget depends on it.
 """
 
 from __future__ import annotations
@@ -21,24 +21,25 @@ if TYPE_CHECKING:
     from cluster.documents.handlers.alarms import Ask
 
 ASK_BYTES: Final = 128
-"""The size of an ask without its request."""
+"""The fixed overhead of an ask, excluding its request."""
 NEWLY_ASKED_MAX: Final = 64
-"""If more principals were asked something since the leader last looked, it looks at all of them. Followers never look."""
+"""If more principals than this have new asks, the leader rescans all. This bounds memory on followers, which never poll."""
 _STALE_MAX: Final = 64
-"""Entries that may not count, beyond the number of asks."""
+"""The number of stale entries tolerated in addition to one per open ask."""
 
 _number = itemgetter(0)
 
 
 def size_of(ask: Ask) -> int:
-    """The size of an ask, as its budget counts it."""
+    """The size of an ask, as counted against the budget."""
     return ASK_BYTES + len(ask.request)
 
 
 class OpenAsks:
-    """See above. `asks` is always the field of the state that has them, by their ids.
+    """An index of one document's open asks by principal, in creation order.
 
-    bytes: the size of all of them.
+    The parameter `asks` of each method is the state field that stores the asks by id.
+    bytes: the total size of the open asks.
     """
 
     __slots__ = ("_asked", "_entries", "_journal", "_last", "_new", "_places", "bytes")
@@ -46,10 +47,10 @@ class OpenAsks:
     def __init__(self, journal: Journal, asks: Iterable[tuple[str, Ask]]) -> None:
         self._journal = journal
         self._places: dict[str, list[tuple[int, str]]] = {}
-        """By principal: (number, id). Later asks have higher numbers."""
+        """The (number, id) pairs of each principal's asks. Later asks have higher numbers."""
         self._last = self._entries = self.bytes = 0
         self._new: dict[str, None] | None = None
-        """The principals that `newly_asked` is about; None if those are all."""
+        """The principals that `newly_asked` will return, or None for all of them."""
         self._asked: tuple[str, ...] | None = None
         for id, ask in asks:
             self._add(id, ask)
@@ -64,7 +65,7 @@ class OpenAsks:
         return who
 
     def put(self, id: str, ask: Ask) -> None:
-        """The running command asks something."""
+        """Add an ask that the running command has made."""
         who = self._add(id, ask)
         self._journal.undo.append((self._resize, -size_of(ask)))
         self._journal.undo.append((self._remove_last, who))
@@ -74,12 +75,12 @@ class OpenAsks:
                 self._new = None
 
     def drop(self, ask: Ask) -> None:
-        """The running command ends an ask."""
+        """Account for an ask that the running command has closed."""
         self._resize(-size_of(ask))
         self._journal.undo.append((self._resize, size_of(ask)))
 
     def _remove_last(self, who: str) -> None:
-        """Roll back `put`. A later command may store an undo ask of the same id, which would then have two entries."""
+        """Roll back `put`. Otherwise an undo ask that a later command stores under the same id would have two entries."""
         self._places[who].pop()
         self._entries -= 1
 
@@ -99,13 +100,14 @@ class OpenAsks:
         return self._asked
 
     def newly_asked(self, asks: Mapping[str, Any]) -> Iterable[str]:
-        """The principals that may have got asks since the last call."""
+        """Return the principals that may have received new asks since the last call."""
         new, self._new = self._new, {}
         return self.asked(asks) if new is None else new
 
     def next_to(self, who: str, after: int, asks: Mapping[str, Any]) -> tuple[int, str]:
-        """The number and id of the first open ask to `who` after the one with a number. If there is none, the last number and
-        no id.
+        """Return the number and id of the first open ask to `who` with a number above `after`.
+
+        If there is none, returns the highest number and an empty id.
         """
         place = self._places.get(who)
         if place is None:

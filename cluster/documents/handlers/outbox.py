@@ -1,11 +1,10 @@
-"""The items that a document sends to others: the state behind `ctx.send`.
+"""A document's transactional outbox of messages (items) to other documents, which backs `ctx.send`.
 
-Items wait in a hidden field of the state, under the same journal as everything else. So an item leaves with its command or not
-at all, and chain, snapshots, replay and upgrades contain it. Author code cannot reach the field, and views never show it. The
-leader of the shard delivers the items and logs what came of them (`cluster.shard.proposals.outbox_relay`).
+Items are stored in a hidden state field and journaled like any other field. An item is therefore sent only if its command
+succeeds, and the digest chain, snapshots, replay and upgrades include it. Document code cannot access the field, and views
+never show it. The shard leader delivers the items and logs their results (`cluster.shard.proposals.outbox_relay`).
 
-Invariant: items are in the order in which they were sent. The field has no value until the document sends something, so others
-store nothing.
+Invariant: items are stored in send order. The field is unset until the first send, so it costs other documents no storage.
 """
 
 from __future__ import annotations
@@ -24,27 +23,31 @@ from cluster.documents.state import Dict, FieldSpec, Journal, Record, StateRoot,
 from cluster.errors import InvalidPayload, NotArmed, UnknownSpace
 
 OUTBOX_FIELD: Final = "-outbox"
-"""Not a legal attribute name, so no author's field can have it and no author code can reach it."""
+"""This is not a valid attribute name, so document code can neither declare nor access it."""
 MADE_ID: Final = "#"
-"""The first character of ids that no author has chosen, of items and alarms. Those of authors may not begin with it."""
+"""The prefix of generated item and alarm ids. Ids that authors choose must not start with it."""
 ANSWER_BYTES_MAX: Final = 4 * 1024
-"""Size of the answer to an item. The target remembers it."""
+"""The maximum size of an item's result, which the target stores for deduplication."""
 TAKEN_BACK: Final = {"reason": "TAKEN_BACK"}
-"""The answer to an item that was taken back before it ran."""
+"""The result of an item that was withdrawn before it ran."""
 ITEM_BYTES: Final = 128
-"""The size of an item in the outbox, without its parameters."""
+"""The fixed overhead of an item in the outbox, excluding its arguments."""
 CHANGED_MAX: Final = 1_024
-"""If the items of more targets have changed, all are looked at. Followers are never asked for news, so they need a bound."""
+"""If more targets than this have changed, the leader rescans all. This bounds memory on followers, which never call `news`."""
 
 
 class Sent(Record):
-    """An item on its way.
+    """A message in a document's outbox that awaits delivery.
 
-    to: the target, `space/key`. channel: the target's handler; empty when the item was taken back. payload: its parameters,
-    canonical JSON. then: the handler that is told what came of it; empty if none is.
-    epoch, index, number: the command that sent it, and its number there.
-    until: when it is taken back, in Unix milliseconds; 0 for never. creates: whether the target is created if it never existed.
-    hops: of the command that sent it (see runtime.Exports). defaults: see Delivery.
+    to: the target document, as `space/key`.
+    channel: the target's handler, or empty if the message was withdrawn.
+    payload: the arguments, as canonical JSON.
+    then: the handler that receives the result, or empty.
+    epoch, index, number: the position of the sending command, and the sequence number within it.
+    until: when the message is withdrawn, in Unix milliseconds, or 0 for never.
+    creates: whether to create the target if it never existed.
+    hops: the hop count of the sending command (see runtime.Exports).
+    defaults: see Delivery.
     """
 
     to: str
@@ -61,9 +64,13 @@ class Sent(Record):
 
 
 class Delivery(Struct, frozen=True):
-    """The payload of a command that brings an item. fence: see `cluster.shard.model.deduplication`. Without a channel the item
-    was taken back: from now on it cannot run. hops: see runtime.Exports. defaults: of the sender's records, as JSON (see
-    declaration/newer_values.py)."""
+    """The payload of the command that delivers an outbox message to its target document.
+
+    fence: see `cluster.shard.model.deduplication`.
+    channel: the target's handler. If it is empty, the message was withdrawn and can no longer run.
+    hops: see runtime.Exports.
+    defaults: the field defaults of the sender's records, as JSON (see declaration/newer_values.py).
+    """
 
     item: ItemId
     fence: tuple[int, int]
@@ -74,8 +81,11 @@ class Delivery(Struct, frozen=True):
 
 
 class Conclusion(Struct, frozen=True):
-    """The payload of a command that says what came of an item. code: how its handler ended, or a negative number if it did not
-    run (`cluster.shard.proposals.delivery`). answer: JSON: the result, or why there is none."""
+    """The payload of the command that reports the result of an outbox message to its sender.
+
+    code: the outcome code of the target's handler, or a negative number if it did not run (`cluster.shard.proposals.delivery`).
+    answer: the result or the reason for the failure, as JSON.
+    """
 
     item: ItemId
     code: int
@@ -83,30 +93,30 @@ class Conclusion(Struct, frozen=True):
 
 
 _NOTHING: Final = b"{}"
-"""The parameters of an item that was taken back."""
+"""The arguments of a withdrawn item."""
 
 _decode_delivery = msgspec.json.Decoder(Delivery).decode
 _decode_conclusion = msgspec.json.Decoder(Conclusion).decode
 
 
 def decode_delivery(payload: bytes) -> Delivery:
-    """Read the payload of a delivery. Raises InvalidPayload."""
+    """Decode the payload of a delivery. Raises InvalidPayload."""
     try:
         return _decode_delivery(payload)
     except msgspec.DecodeError as error:
-        raise InvalidPayload(f"that delivers nothing: {error}") from None
+        raise InvalidPayload(f"invalid message delivery: {error}") from None
 
 
 def decode_conclusion(payload: bytes) -> Conclusion:
-    """Read the payload of a conclusion. Raises InvalidPayload."""
+    """Decode the payload of a conclusion. Raises InvalidPayload."""
     try:
         return _decode_conclusion(payload)
     except msgspec.DecodeError as error:
-        raise InvalidPayload(f"that concludes nothing: {error}") from None
+        raise InvalidPayload(f"invalid delivery result: {error}") from None
 
 
 def outbox_field() -> dict[str, FieldSpec]:
-    """The hidden field, by the ids of items. It is unset until it is first used."""
+    """The hidden field that stores items by id. It is unset until its first use."""
     return {OUTBOX_FIELD: _FIELD}
 
 
@@ -114,7 +124,7 @@ _FIELD: Final = replace(field_spec(OUTBOX_FIELD, dict[str, Sent], owner=Sent), h
 
 
 class DocumentOutbox:
-    """The items of one document. See runtime.Outbox."""
+    """The queue of one document's undelivered messages to other documents. Implements `runtime.Outbox`."""
 
     __slots__ = ("_bytes", "_changed", "_journal", "_root", "_settings", "_waiting")
 
@@ -123,11 +133,11 @@ class DocumentOutbox:
         self._journal = journal
         self._settings = settings
         self._waiting: dict[str, list[str]] | None = None
-        """The ids of the items for each target, in order. None until it is counted, and after something was undone."""
+        """The item ids for each target, in order. Built lazily, and reset to None by a rollback."""
         self._bytes = 0
-        """The size of all that is in `_waiting`."""
+        """The total size of the items in `_waiting`."""
         self._changed: dict[str, None] | None = None
-        """The targets that `news` is about."""
+        """The targets that `news` will report, or None if a full rescan is needed."""
 
     @property
     def _items(self) -> Dict[str, Sent] | dict[str, Sent]:
@@ -136,14 +146,14 @@ class DocumentOutbox:
 
     @property
     def _sent(self) -> dict[str, Sent]:
-        """All items, only for reading. This is much faster than `_items`, which gives each one a handle."""
+        """All items, for reading only. This is much faster than `_items`, which creates a handle for each."""
         return dict(self._root.raw(OUTBOX_FIELD)._moot_parts()) if self._root.is_set(OUTBOX_FIELD) else {}
 
     def __len__(self) -> int:
         return len(self._items)
 
     def _by_target(self) -> dict[str, list[str]]:
-        """See `_waiting`."""
+        """Return `_waiting`, rebuilding it if necessary."""
         if self._waiting is None:
             self._waiting, self._bytes, self._changed = {}, 0, None
             for id, sent in self._sent.items():
@@ -152,7 +162,7 @@ class DocumentOutbox:
         return self._waiting
 
     def _write(self, to: str, more_bytes: int) -> dict[str, list[str]]:
-        """The command changes what is on its way to a target. Returns what is to be changed with it."""
+        """Account for a change to a target's items, and return the index for the caller to update."""
         waiting = self._by_target()
         self._journal.undo.append((self._count_again,))
         self._bytes += more_bytes
@@ -168,7 +178,7 @@ class DocumentOutbox:
     # Called by handlers, through Command
 
     def put(self, sent: Sent) -> str:
-        """Add an item and return its id. Exhausts the budget `outbox` when too much is on its way."""
+        """Add an item and return its id. Exhausts the budget `outbox` if the outbox is full."""
         if not self._root.is_set(OUTBOX_FIELD):
             self._root.set(OUTBOX_FIELD, {})
         waiting = self._write(sent.to, _size_of(sent))
@@ -181,7 +191,7 @@ class DocumentOutbox:
         return id
 
     def take_back(self, id: str) -> int:
-        """Let an item not run any more, if it has not. Returns how many there are of that id."""
+        """Withdraw an item unless it has already run. Returns 1 if the outbox has this id, otherwise 0."""
         item = self._items.get(id)
         if item is None:
             return 0
@@ -190,7 +200,7 @@ class DocumentOutbox:
         item.channel, item.payload, item.creates, item.defaults = "", _NOTHING, False, b""
         return 1
 
-    # Called by the leader of the shard, and when it is known what came of an item
+    # Called by the shard leader, and when an item's result arrives
 
     def first(self, *, alone: bool = True) -> dict[str, Item]:
         """See runtime.Outbox."""
@@ -216,14 +226,14 @@ class DocumentOutbox:
         return sent is not None and sent.epoch == item[0]
 
     def find(self, item: ItemId) -> tuple[str, Sent]:
-        """An item that is on its way, with its id. Raises NotArmed."""
+        """Return a pending item and its id. Raises NotArmed if it is not in the outbox."""
         id = made_id(*item[1:])
         if not self.has(item):
-            raise NotArmed(f"no item {id} is on its way")
+            raise NotArmed(f"message {id} is not in the outbox")
         return id, self._items[id]
 
     def remove(self, id: str) -> None:
-        """It is known what came of an item."""
+        """Remove an item whose result has arrived."""
         charge(4)
         sent = self._items[id]
         waiting = self._write(sent.to, -_size_of(sent))
@@ -234,23 +244,23 @@ class DocumentOutbox:
 
     @property
     def handlers(self) -> frozenset[str]:
-        """Names of the handlers that will be told what came of items."""
+        """The names of the handlers that will receive the results of items."""
         return frozenset(item.then for item in self._sent.values() if item.then)
 
 
 def made_id(index: int, number: int) -> str:
-    """The id of something that no author has named: the command that made it, and its number there."""
+    """Generate an id from a command's index and a sequence number within that command."""
     return f"{MADE_ID}{index}.{number}"
 
 
 def made_by(id: str) -> int:
-    """The index of the command that made something; 0 if its author has named it."""
+    """Return the command index in a generated id, or 0 if the author chose the id."""
     index = id.removeprefix(MADE_ID).partition(".")[0]
     return int(index) if id.startswith(MADE_ID) and index.isdecimal() else 0
 
 
 def shows_fault(conclusion: Conclusion) -> bool:
-    """Whether something is wrong that no handler can deal with: with the code, with what is deployed, or with the history."""
+    """Whether a result indicates a problem that no handler can resolve, in the code, the deployment or the history."""
     answer: object = canonical_json.decode(bytes(conclusion.answer))
     if conclusion.code == Code.REJECTED:
         return answer != TAKEN_BACK
@@ -258,14 +268,15 @@ def shows_fault(conclusion: Conclusion) -> bool:
 
 
 def dead_letter(outcome: Outcome, to: str, channel: str, conclusion: Conclusion, invocation: Invocation) -> Outcome:
-    """The outcome of a conclusion of which no handler is told, or which shows a fault. If the item did not do what it should,
-    operators are told.
+    """Add an error for operators to `outcome` if the item failed.
+
+    Used for results that have no handler or that indicate a fault.
     """
     if conclusion.code != Code.OK and channel:
         answer = canonical_json.decode(bytes(conclusion.answer)) or {}
         why = _UNDONE[conclusion.code] + "".join(f": {value}" for value in answer.values())
         if answer == TAKEN_BACK:
-            why = "its time was over"
+            why = "it timed out"
         outcome.error = "\n".join(filter(None, [outcome.error, f"NotDelivered: {channel} to {to}: {why}"]))
         outcome.error_id = error_id_of(invocation)
     return outcome
@@ -275,11 +286,11 @@ _UNDONE: Final[dict[int, str]] = {
     Code.REFUSED: "it was refused",
     Code.FAILED: "the handler failed",
     Code.BUDGET: "the handler exceeded its budget",
-    Code.DENIED: "the document does not admit this one",
+    Code.DENIED: "the target denied access to the sender",
     Code.POISONED: "an operator isolated the message",
-    Code.REJECTED: "the document's code does not take the message",
+    Code.REJECTED: "the target's code does not accept the message",
     ABSENT: "there is no such document",
-    LOST: "the history of the sender was cut, and nobody knows whether it has run",
+    LOST: "the sender's history was truncated, so it is unknown whether the message ran",
 }
 
 

@@ -1,12 +1,12 @@
-"""Mutable objects that several flows share, such as a list that one flow passes to another and reads again after the await.
+"""Tracks mutable objects that several flows share, such as a list that a flow passes to a child and reads after the await.
 
-Each flow stores its own variables, so after an await each has its own copy. From format 4 on, that never loses a change:
+Each flow stores its own variables, so each has its own copy after an await. From format 4 on, this never loses a change:
 
-- If only one of the awaited flows keeps the object and everything in it, the object is *lent*. That flow keeps it until it
-  ends, and the caller continues with that object in place of its own copy.
-- Otherwise it is *copied*: each flow may read it or store it in the state, but a part that changes it fails with StaleHandle.
-  Once a flow has stored such a copy, the same holds for the caller. A plain list that was stored in the state or in a record
-  is copied too.
+- If only one child flow references the object and its contents, the object is *lent*. The child owns it until it finishes, and
+  the parent then continues with that object instead of its own copy.
+- Otherwise the object is *copied*. Each flow may read it or store it in the state, but a segment that modifies it fails with
+  StaleHandle. Once a child has stored such a copy, the same applies to the parent. A plain list that was stored in the state or
+  in a record also counts as copied.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from cluster.documents.state import Dict, List, OrderedSet, Record
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.node import STORED, Node
 
-# Hidden variables, stored with those of a flow, and with its result while a `ctx.all` waits for others.
+# Names of hidden variables. They are stored with a flow's variables, and with its result while a `ctx.all` is incomplete.
 LENT: Final = "an object of the calling flow"
 COPIED: Final = "copied objects"
 _SHARED: Final = "objects of which the flows below have copies"
@@ -30,12 +30,14 @@ _STORES: Final = "has stored a copy"
 
 
 class Sharing:
-    """What one running flow shares. All dictionaries are by the id of the object.
+    """The record of which mutable objects one running flow shares with other flows. Objects are keyed by their `id()`.
 
-    kept: the mutable objects in its variables, once it has suspended. lent: those that it has to return to its caller, in
-    order. copied: those that it must not change. borrowed: the lent objects, and those that flows below have just returned.
-    below: the flows that it has just started and waits for, by their ids. stale: whether `lent` or `copied` has grown since its
-    variables were stored.
+    kept: the mutable objects in its variables, once it has suspended.
+    lent: the objects that it must return to its parent, in order.
+    copied: the objects that it must not modify.
+    borrowed: the lent objects, and those that its children have just returned.
+    below: the child flows that it has just started and awaits, by flow id.
+    stale: whether `lent` or `copied` has grown since its variables were stored.
     """
 
     __slots__ = ("_before", "_places", "_stored", "below", "borrowed", "copied", "kept", "lent", "stale")
@@ -52,7 +54,7 @@ class Sharing:
 
     @classmethod
     def of(cls, variables: Mapping[str, Any]) -> Sharing:
-        """What a flow has shared, from its restored variables or result."""
+        """Reconstruct a flow's Sharing from its restored variables or result."""
         sharing = cls()
         sharing.lent, sharing._stored = list(variables.get(LENT, ())), _STORES in variables
         sharing.borrowed = {id(value): value for value in sharing.lent}
@@ -60,24 +62,24 @@ class Sharing:
         return sharing
 
     def hidden(self) -> dict[str, Any]:
-        """The hidden variables that do not depend on what else is packed."""
+        """The hidden variables that do not depend on the other serialized values."""
         found: dict[str, Any] = {LENT: tuple(self.lent)} if self.lent else {}
         return found | ({_STORES: True} if self._stores() else {})
 
     def marks(self, borrowers: Container[int] = ()) -> dict[str, Callable[[Any], bool]]:
-        """The other hidden variables. Each lists the packed objects that its function selects."""
+        """The other hidden variables, each as a predicate that selects serialized objects."""
         shared = {key for below in self.below.values() for key in below._reach() if key not in borrowers}
         return {COPIED: self._is_copied, _SHARED: lambda value: id(value) in shared}
 
     def _reach(self) -> dict[int, Any]:
-        """The objects that this flow or one below it keeps."""
+        """The objects that this flow or its descendants reference."""
         found = dict(self.kept)
         for below in self.below.values():
             found |= below._reach()
         return found
 
     def borrowers(self) -> dict[int, str]:
-        """For each object that can be lent, the only flow below that keeps it. Marks those that several flows keep."""
+        """Map each lendable object to the only child that references it. Marks objects that several reference as copied."""
         reach = {flow: below._reach() for flow, below in self.below.items()}
         holders = Counter(key for objects in reach.values() for key in objects)
         several = {key for key, count in holders.items() if count > 1}
@@ -92,7 +94,7 @@ class Sharing:
         }
 
     def lend(self, flow: str, value: Any) -> int:
-        """Lend an object to a flow below. Returns its position among those that this flow returns."""
+        """Lend an object to a child flow. Returns its position among the objects that the child will return."""
         below = self.below[flow]
         place = below._places.setdefault(id(value), len(below.lent))
         if place == len(below.lent):
@@ -107,21 +109,21 @@ class Sharing:
                 self.copied[id(value)], self.stale = value, True
 
     def settle(self, borrowers: dict[int, str]) -> None:
-        """After the variables were packed: the flows below must not change what this one keeps and has not lent."""
+        """After serialization, forbid the children to modify objects that this flow references and has not lent."""
         for below in self.below.values():
             reach = below._reach().items()
             below.forbid(value for key, value in reach if key in self.copied or (key in self.kept and key not in borrowers))
 
     def _is_copied(self, value: Any) -> bool:
-        """Whether a change of an object after the await would be lost."""
+        """Whether a change to an object after the await would be lost."""
         return id(value) in self.copied or _state_has_copy(value)
 
     def _stores(self) -> bool:
-        """Whether this flow or one below it has stored a copied object."""
+        """Whether this flow or a descendant has stored a copied object."""
         return self._stored or any(_state_has_copy(value) or _is_in_state(value) for value, _ in self._before)
 
     def resume(self, variables: Mapping[str, Any], below: Iterable[Sharing]) -> None:
-        """Prepare for a part: remember the content of the copied objects. below: the flows that have returned objects."""
+        """Record the content of the copied objects before a segment runs. below: the children that have returned objects."""
         for each in below:
             self.borrowed |= each.borrowed
             returned = [value for key, value in each.copied.items() if key in each.borrowed or _SHARED in variables]
@@ -132,7 +134,7 @@ class Sharing:
         self._before = [(value, _content(value)) for value in self.copied.values()]
 
     def lost_change(self) -> StaleHandle | None:
-        """The error for a copied object that the part has changed."""
+        """Return an error if the segment has modified a copied object."""
         for value, before in self._before:
             after, stored = _content(value), METER.stored.get(id(value))
             if len(after) != len(before) or not all(map(_same, before, after)) or (stored is not None and stored.kept != value):
@@ -154,19 +156,19 @@ def _is_in_state(value: Any) -> bool:
 
 
 def _holds_any(value: Any, known: dict[int, bool]) -> bool:
-    """Whether an object is or contains one that several flows keep. known: the results so far, by id."""
+    """Whether an object is or contains one that several flows reference. known: memoized results, by id."""
     if isinstance(value, tuple):
         return any(_holds_any(each, known) for each in value)
     if not isinstance(value, Record | dict | Dict | list | List) or _is_in_state(value):
         return known.get(id(value), False)
     if id(value) not in known:
-        known[id(value)] = False  # it may contain itself
+        known[id(value)] = False  # guards against cycles
         known[id(value)] = any(_holds_any(each, known) for each in _content(value))
     return known[id(value)]
 
 
 def _content(value: Any) -> list[Any]:
-    """What is directly in an object."""
+    """The direct children of an object."""
     if isinstance(value, Record):
         return list(value.__dict__.values())
     if isinstance(value, dict | Dict):
@@ -179,5 +181,7 @@ def _flat(pairs: Iterable[tuple[Any, Any]]) -> Iterator[Any]:
 
 
 def _same(one: Any, other: Any) -> bool:
-    """Mutable elements are watched by themselves. Whether equal immutable ones are one object differs between replicas."""
+    """Compare mutable elements by identity, because they are tracked separately. Compare immutable ones by value, because their
+    identity differs between replicas.
+    """
     return one is other or (type(one) is type(other) and not isinstance(one, Node | list | dict | PlainSet) and one == other)

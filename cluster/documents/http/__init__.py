@@ -1,11 +1,11 @@
-"""HTTP requests to documents.
+"""HTTP handlers of documents.
 
-requests.py           Request and Response, and the JSON in which both are sent and logged
-multipart.py          HTML forms with files
-routes.py             which handler takes a request: `@read.http` and `@on.http`
-conditions.py         whether a client has the content already, by its ETag
-get_requests.py       answers GET: runs a read handler, or serves a static file
+requests.py           Request and Response, and their JSON encoding for transport and the log
+multipart.py          a parser for HTML forms with files
+routes.py             routes requests to `@read.http` and `@on.http` handlers
+conditions.py         conditional requests (If-None-Match)
+get_requests.py       serves GET requests from read handlers and static files
 static_files.py       the files of a bundle that are served unchanged
-response_headers.py   status, headers and body that a client gets for an answer
-calls.py              requests as tests write them
+response_headers.py   converts a handler's result to an HTTP status, headers and body
+calls.py              an HTTP client interface for tests
 """

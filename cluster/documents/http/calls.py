@@ -1,4 +1,4 @@
-"""HTTP requests as tests write them: `ann.http.post("/notes", json={"text": "tea"})`."""
+"""An HTTP client interface for document tests: `ann.http.post("/notes", json={"text": "tea"})`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ResultT = TypeVar("ResultT")
 
 
 class Headers(dict[str, str]):
-    """Headers by their names in lower case. They are found in any case."""
+    """HTTP response headers, stored with lower-case names. Lookup is case-insensitive."""
 
     def __getitem__(self, name: str) -> str:
         return super().__getitem__(name.lower())
@@ -25,15 +25,15 @@ class Headers(dict[str, str]):
         return isinstance(name, str) and super().__contains__(name.lower())
 
     def get(self, name: str, default: Any = None) -> Any:
-        """The header of this name, or the default."""
+        """Return the value of a header, or `default`."""
         return super().get(name.lower(), default)
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The answer of an HTTP handler, or a file below /static/.
+    """The HTTP response that a test receives from a handler or for a static file.
 
-    headers: what a client gets with it. Those that a node adds to every response are left out.
+    headers: the response headers, except those that a node adds to every response.
     """
 
     status: int
@@ -48,12 +48,12 @@ class Answer:
 
     @property
     def json(self) -> Any:
-        """The body as JSON."""
+        """The body, decoded as JSON."""
         return msgspec.json.decode(self.body)
 
 
 def answer_of(plain: Mapping[str, Any], payload: bytes) -> Answer:
-    """The answer in what a document returns for the request in this payload."""
+    """Build an Answer from a document's result `plain` for the request in `payload`."""
     request = decoded(payload)
     asked = request.headers.get("if-none-match", "")
     status, headers, body = response_of(plain, asked, reads=request.method == "GET")
@@ -61,7 +61,7 @@ def answer_of(plain: Mapping[str, Any], payload: bytes) -> Answer:
 
 
 class Sent(TypedDict, total=False):
-    """What a request may bring beside its path. `media_type` belongs to `body`; the others have their own."""
+    """The optional keyword arguments of a test's HTTP request. `media_type` applies only to `body`, not to `json` or `form`."""
 
     json: object
     form: Mapping[str, str] | None
@@ -71,38 +71,39 @@ class Sent(TypedDict, total=False):
 
 
 class Requests(Generic[ResultT]):
-    """The HTTP requests of one user. send: called with the request, its payload, and what it brings as the test has written it.
+    """An HTTP client with which a test sends requests to a document as one user.
 
-    Every call raises InvalidPayload or TooLarge for a request that no document takes.
+    send: called with the request, its encoded payload, and the test's original keyword arguments.
+    Every method raises InvalidPayload or TooLarge for a malformed or oversized request.
     """
 
     def __init__(self, send: Callable[[Request, bytes, Sent], ResultT]) -> None:
         self._send = send
 
     def get(self, path: str, headers: Mapping[str, str] | None = None) -> ResultT:
-        """Read a path below the document's own, with its query: `/notes?page=2`."""
+        """Send a GET request. `path` is relative to the document and may include a query: `/notes?page=2`."""
         return self.request("GET", path, headers=headers)
 
     def post(self, path: str, **sent: Unpack[Sent]) -> ResultT:
-        """Send a body: as JSON, as a form, or as raw bytes."""
+        """Send a POST request with a JSON, form or raw body."""
         return self.request("POST", path, **sent)
 
     def put(self, path: str, **sent: Unpack[Sent]) -> ResultT:
-        """See `post`."""
+        """Send a PUT request. The arguments are as for `post`."""
         return self.request("PUT", path, **sent)
 
     def patch(self, path: str, **sent: Unpack[Sent]) -> ResultT:
-        """See `post`."""
+        """Send a PATCH request. The arguments are as for `post`."""
         return self.request("PATCH", path, **sent)
 
     def delete(self, path: str, **sent: Unpack[Sent]) -> ResultT:
-        """See `post`."""
+        """Send a DELETE request. The arguments are as for `post`."""
         return self.request("DELETE", path, **sent)
 
     def request(self, method: str, path: str, **sent: Unpack[Sent]) -> ResultT:
-        """Send any request. See `post`."""
+        """Send a request with any method. The other arguments are as for `post`."""
         for unknown in sent.keys() - Sent.__annotations__.keys():
-            raise TypeError(f"a request has {', '.join(f'{name}=' for name in Sent.__annotations__)}, and no {unknown}=")
+            raise TypeError(f"unknown argument {unknown}=; use {', '.join(f'{name}=' for name in Sent.__annotations__)}")
         body, media_type = sent.get("body", b""), sent.get("media_type", "").partition(";")[0].strip().lower()
         if (json := sent.get("json")) is not None:
             body, media_type = msgspec.json.encode(json), JSON_MEDIA_TYPE

@@ -1,9 +1,9 @@
-"""Answers GET requests: runs `@read.http` handlers, and serves the static files of a bundle.
+"""Serves GET requests by running `@read.http` handlers or returning the static files of a bundle.
 
-A handler runs like a view: it sees the whole state at one position, within the budget of a command, and cannot write. The
-caller has asked the gate.
+A handler runs like a view: it sees the whole state at one position, has the budget of a command, and cannot write. The caller
+must already have checked the gate.
 
-Invariant: a read changes no state, and nothing of it is stored.
+Invariant: a read does not change the state and is not logged.
 """
 
 from __future__ import annotations
@@ -32,12 +32,13 @@ if TYPE_CHECKING:
 
 NOT_MODIFIED: Final = 304
 FILES_KEPT_MAX: Final = 2
-"""Answers with a file that are remembered, so that many who ask for it at once share its bytes."""
+"""The number of encoded static file responses to cache, so that concurrent requests for a file share its bytes."""
 
 
 def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Principal, payload: bytes) -> bytes:
-    """Answer a request that reads, as JSON. Raises InvalidPayload, TooLarge, UnknownRoute, PermissionDenied, HandlerRefused,
-    HandlerFailed or BudgetExceeded.
+    """Serve a GET request and return the response as JSON.
+
+    Raises InvalidPayload, TooLarge, UnknownRoute, PermissionDenied, HandlerRefused, HandlerFailed or BudgetExceeded.
     """
     given = canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
     request = checked(given)
@@ -55,7 +56,7 @@ def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Princ
 
 
 def public_file(routes: Routes, settings: Settings, payload: bytes) -> bytes:
-    """Answer a request for a file that is for everybody, as `respond` does. Raises UnknownRoute for everything else."""
+    """Serve a public static file, in the format of `respond`. Raises UnknownRoute for any other request."""
     request = checked(canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max))
     file = routes.file_of(request.path) if routes.page and request.method == "GET" else None
     if file is None:
@@ -75,14 +76,14 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
         return canonical_json.encode(shown)
 
     def refused(refusal: Exception) -> HandlerRefused:
-        """What the caller is told. As in the answer of a message, it must have a JSON form, and not be too long."""
+        """Convert a refusal to the caller's error. As for a message, it must be JSON-encodable and within the size limit."""
         body = canonical_json.encode(refusal_body(refusal))
         if len(body) > settings.answer_bytes_max:
             METER.exhaust("answer")
         return refusal_of(canonical_json.decode(body))
 
     def make() -> bytes | HandlerRefused:
-        """The answer, or the refusal: its text is made by the author's code too."""
+        """Return the response or the refusal. Formatting a refusal also runs document code, so it must be metered."""
         try:
             made = answer()
         except Refused as refusal:
@@ -105,7 +106,7 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
 
 
 def _file(file: StaticFile, request: Request) -> bytes:
-    """A static file. A client that asks for it by its tag (`?v=`) may cache it forever."""
+    """Serve a static file. If the request includes the file's tag (`?v=`), the client may cache the response indefinitely."""
     caching = "private, max-age=31536000, immutable" if request.query.get("v") == file.tag else "private, no-cache"
     if has_content(request.headers.get("if-none-match", ""), f'"{file.tag}"'):
         return canonical_json.encode({"status": NOT_MODIFIED, "headers": _headers_of(file, caching)})

@@ -1,7 +1,7 @@
-"""Reads HTML forms with files (multipart/form-data, RFC 7578).
+"""A parser for HTML forms with files (multipart/form-data, RFC 7578).
 
-Written here because a library may treat broken input differently in its next version, and a replay must come to the same
-result. The boundary is read from the body, because requests keep their media type without parameters.
+Moot has its own parser because replay must be deterministic, and a library could change how it handles malformed input. The
+boundary is read from the body, because a request's media type is stored without parameters.
 """
 
 from __future__ import annotations
@@ -13,22 +13,28 @@ from cluster.documents.state import Blob
 
 PARTS_MAX: Final = 1000
 BOUNDARY_BYTES_MAX: Final = 72
-"""With the two hyphens before it."""
+"""Includes the two leading hyphens."""
 NEWLINE: Final = b"\r\n"
 _PARAMETER: Final = re.compile(rb';[ \t]*(name|filename)="([^"]*)"', re.IGNORECASE)
 _QUOTED: Final = (("%22", '"'), ("%0D", "\r"), ("%0A", "\n"))
-"""What browsers write for these characters in names."""
+"""The escapes that browsers use for these characters in names."""
 
 
 class SentFile(NamedTuple):
-    """name: as the caller's machine has it, without a path."""
+    """A file uploaded in a multipart form.
+
+    name: the file's name on the client, without its directory.
+    """
 
     name: str
     file: Blob
 
 
 def parts_of(body: bytes) -> dict[str, str | SentFile]:
-    """The parts of a form by their names. Of a repeated name the last one counts. Raises ValueError with a text for callers."""
+    """Parse a form into its parts by name.
+
+    The last of a repeated name wins. Raises ValueError with a message for the client.
+    """
     boundary, found, _ = body.partition(NEWLINE)
     if not found or not boundary.startswith(b"--") or len(boundary) > BOUNDARY_BYTES_MAX:
         raise ValueError("a form with files begins with its boundary")

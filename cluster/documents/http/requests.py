@@ -1,10 +1,11 @@
-"""HTTP requests and responses as documents see them, and the JSON in which both are sent and logged.
+"""HTTP requests and responses as documents see them, and their JSON encoding for transport and the log.
 
-A request is a payload like any other. A handler can observe only what is in it, so a replay sees what the command saw. It
-has a fixed list of headers, none of them with secrets. Text is kept as text, so that people can read the log of a document.
+A request is an ordinary payload. A handler can observe only its content, so a replay sees the same input as the original
+command. Only allowlisted headers are included, and none of them carries secrets. Text bodies are stored as text, to keep a
+document's history readable.
 
-Invariant: a request has one canonical form. Everything that is computed from it here (forms, JSON, text) is the same on
-every Python. This file knows no sockets: the gateway makes requests from what it reads (gateway/http.py).
+Invariant: a request has one canonical encoding, and everything derived from it here (forms, JSON, text) is identical in every
+Python version. This module performs no I/O; the gateway builds the requests (gateway/http.py).
 """
 
 from __future__ import annotations
@@ -32,16 +33,16 @@ T = TypeVar("T")
 
 REQUEST_BODY_BYTES_MAX: Final = 256 * 1024
 REQUEST_PATH_BYTES_MAX: Final = 1024
-"""Bytes of the path behind the key of the document."""
+"""The maximum size of the path after the document's key."""
 REQUEST_QUERY_BYTES_MAX: Final = 8 * 1024
-"""Bytes of all names and values of the query."""
+"""The maximum total size of the query's names and values."""
 REQUEST_HEADER_BYTES_MAX: Final = 2 * 1024
-"""Bytes of one header."""
+"""The maximum size of one header value."""
 MEDIA_TYPE_BYTES_MAX: Final = 256
 FORM_FIELDS_MAX: Final = 1000
 JSON_DEPTH_MAX: Final = 32
 RESPONSE_ITEMS: Final = 8
-"""What a handler pays for each Response, beside its body."""
+"""The fixed cost of creating a Response, in addition to the cost of its body."""
 
 READ_METHODS: Final = ("GET",)
 WRITE_METHODS: Final = ("POST", "PUT", "PATCH", "DELETE")
@@ -59,8 +60,8 @@ REQUEST_HEADERS: Final = (
     "if-none-match",
     "prefer",
 )
-"""The headers of a request that are logged and shown to handlers: those that negotiate, and the attributes of a CloudEvent.
-Never a header that identifies or authenticates somebody.
+"""The request headers that are logged and passed to handlers: content negotiation, preconditions and CloudEvents attributes.
+Never add a header that identifies or authenticates the client.
 """
 RESPONSE_HEADERS: Final = (
     "cache-control",
@@ -73,7 +74,7 @@ RESPONSE_HEADERS: Final = (
     "preference-applied",
     "retry-after",
 )
-"""The headers that a handler may set beside the media type."""
+"""The headers that a handler may set in addition to the media type."""
 
 JSON_MEDIA_TYPE: Final = "application/json"
 MULTIPART_MEDIA_TYPE: Final = "multipart/form-data"
@@ -84,7 +85,7 @@ BYTES_MEDIA_TYPE: Final = "application/octet-stream"
 _MEMBERS: Final = ("method", "path", "query", "headers", "media_type", "text", "bytes")
 _HEXADECIMAL: Final = {f"{number:02x}": number for number in range(256)}
 _NOT_IN_TEXT: Final = re.compile("[\\x00-\\x08\\x0b\\x0c\\x0e-\\x1f]")
-"""Control characters but tabs and ends of lines. Each takes six bytes in JSON, so a body with one is sent as base64."""
+"""Control characters other than tabs and line endings. Each takes six bytes in JSON, so such a body is sent as base64."""
 _PLAIN_KINDS: Final = (Any, dict, list, dict[str, Any], list[Any])
 _MEDIA_TYPE: Final = re.compile(r' *[^ ()<>@,;:\\"/\[\]?=]+/[^ ()<>@,;:\\"/\[\]?=]+ *(?:;.*)?')
 
@@ -95,20 +96,20 @@ class BadRequest(Refused):
     The refusal of an invalid HTTP request. It produces status 400, whereas other refusals produce 409.
     """
 
-    # Answers are replicated: nodes of all releases must make the same one, so this text never changes.
+    # Results are replicated and must be identical across releases, so this message must never change.
     def __init__(self, message: str = "the request can not be read") -> None:
         super().__init__(message)
-        setattr(self, AUTHORED, True)  # the message is shown to clients: it is ours, so it is the same on every Python
+        setattr(self, AUTHORED, True)  # expose the message to clients: it does not depend on the Python version
 
 
 def _folded(name: Any) -> Any:
-    """The name of a header in lower case, because HTTP ignores the case. Code of format 1 has to write it so."""
+    """Lower-case a header name, because HTTP ignores case. Format 1 code must use lower-case names itself."""
     return name.lower() if isinstance(name, str) and METER.semantics >= 2 else name
 
 
 @known_as("dict")
 class Headers(dict[str, str]):
-    """The headers of a request. `headers["Accept"]` is `headers["accept"]`."""
+    """The headers of an HTTP request, with case-insensitive lookup: `headers["Accept"]` is `headers["accept"]`."""
 
     __slots__ = ()
 
@@ -200,9 +201,9 @@ class Request:
         try:
             given = canonical_json.parse(b'{"value":%b}' % self.body, bytes_max=len(self.body) + 16, depth_max=JSON_DEPTH_MAX)
         except (InvalidPayload, TooLarge):
-            # without the parser's message, which may change with the next Python: the answer must be the same in a replay
+            # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None
-        if len(given) > 1 and METER.semantics >= 3:  # older code reads it as null
+        if len(given) > 1 and METER.semantics >= 3:  # older formats treat this body as null
             raise BadRequest("the body is not JSON")
         value = given["value"] if given.keys() == {"value"} else None
         if wanted is None:
@@ -220,12 +221,12 @@ class Request:
 
 
 def _is_plain(kind: Any) -> bool:
-    """Whether this stands for JSON as it was sent."""
+    """Whether this type requests the decoded JSON without conversion."""
     return kind in _PLAIN_KINDS
 
 
 def _misfit(kind: StateType, value: Any) -> str:
-    """The field that does not fit, as `data.amount`; empty if it is none alone."""
+    """Return the path of the invalid field, such as `data.amount`. Empty if no single field is at fault."""
     kind = kind.without_none
     if not isinstance(kind, MembersType | DictType) or not isinstance(value, dict):
         return ""
@@ -261,23 +262,23 @@ class Response:
 
     def __post_init__(self) -> None:
         if not isinstance(self.body, str | bytes):
-            raise TypeError("the body of a Response is str or bytes")
+            raise TypeError("the body of a Response must be str or bytes")
         if type(self.status) is not int or not 200 <= self.status <= 599:
-            raise ValueError("the status of a Response is a number from 200 to 599")
+            raise ValueError("the status of a Response must be an integer from 200 to 599")
         charge_items(RESPONSE_ITEMS + len(self.body))
         headers = _sendable(self.headers)
         if not _is_media_type(self.media_type):
-            raise ValueError("a media type is written like text/html; charset=utf-8")
+            raise ValueError("invalid media type: expected a value like text/html; charset=utf-8")
         object.__setattr__(self, "headers", headers)
 
 
 def _sendable(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers of a response by their names in lower case. Raises ValueError for one that cannot be sent."""
+    """Validate response headers and lower-case their names. Raises ValueError for a header that is not allowed."""
     for name, value in headers.items():
         if _folded(name) not in RESPONSE_HEADERS:
             raise ValueError(f"a Response has no header {name!r}; it has {', '.join(RESPONSE_HEADERS)}")
         if not _is_header(value):
-            raise ValueError(f"the header {name} is not printable ASCII of at most {REQUEST_HEADER_BYTES_MAX} characters")
+            raise ValueError(f"the header {name} must be printable ASCII of at most {REQUEST_HEADER_BYTES_MAX} characters")
     return {_folded(name): value for name, value in headers.items()}
 
 
@@ -296,7 +297,7 @@ def _is_media_type(value: object) -> bool:
 
 
 def fields_of(body: bytes) -> dict[str, str]:
-    """The fields of an encoded form or query. Of a repeated name the last value counts. Raises BadRequest."""
+    """Parse a URL-encoded form or query. The last value of a repeated name wins. Raises BadRequest."""
     if body.count(b"&") >= FORM_FIELDS_MAX:
         raise BadRequest(f"a form has at most {FORM_FIELDS_MAX} fields")
     found = {}
@@ -308,9 +309,7 @@ def fields_of(body: bytes) -> dict[str, str]:
 
 
 def _unquoted(quoted: bytes) -> str:
-    """Percent-decode, with + for a space. Written here because a library may treat broken input differently in its next
-    version.
-    """
+    """Percent-decode, treating + as a space. A library is not used because its handling of malformed input could change."""
     first, *rest = quoted.replace(b"+", b" ").split(b"%")
     plain = bytearray(first)
     for part in rest:
@@ -325,11 +324,11 @@ def _unquoted(quoted: bytes) -> str:
         raise BadRequest("the form is not UTF-8") from None
 
 
-# The JSON form
+# JSON encoding
 
 
 def encoded(request: Request) -> bytes:
-    """The payload of a request."""
+    """Encode a request as a payload."""
     return canonical_json.encode(_plain(request))
 
 
@@ -345,7 +344,7 @@ def _plain(request: Request) -> dict[str, Any]:
 
 
 def content(body: str | bytes) -> dict[str, str]:
-    """The member that holds a body: `text` for text, `bytes` (base64) for anything else, no member for an empty body."""
+    """Encode a body as a JSON member: `text` for text, `bytes` (base64) for other data, and no member for an empty body."""
     if not body:
         return {}
     if isinstance(body, bytes):
@@ -355,7 +354,7 @@ def content(body: str | bytes) -> dict[str, str]:
             text = ""
     else:
         text = body
-    # not `isprintable`: its Unicode tables differ between versions of Python
+    # Avoid `isprintable`, whose Unicode tables differ between Python versions.
     if not text or _NOT_IN_TEXT.search(text):
         raw = body if isinstance(body, bytes) else body.encode("utf-8")
         return {"bytes": base64.b64encode(raw).decode()}
@@ -363,7 +362,7 @@ def content(body: str | bytes) -> dict[str, str]:
 
 
 def body_of(plain: Mapping[str, Any]) -> bytes:
-    """The body that `content` wrote."""
+    """Decode a body that `content` encoded."""
     if "bytes" in plain:
         return base64.b64decode(plain["bytes"])
     text: str = plain.get("text", "")
@@ -371,18 +370,18 @@ def body_of(plain: Mapping[str, Any]) -> bytes:
 
 
 def canonical(given: Mapping[str, object]) -> bytes:
-    """The one canonical form of a request's payload. Raises InvalidPayload or TooLarge."""
+    """Validate a request's payload and return its canonical encoding. Raises InvalidPayload or TooLarge."""
     return encoded(checked(given))
 
 
 def payload_of(request: Request) -> bytes:
-    """The payload of a request that was just read. Raises what `checked` raises."""
+    """Validate an incoming request and encode it as a payload. Raises InvalidPayload or TooLarge."""
     _check(request)
     return encoded(request)
 
 
 def checked(given: Mapping[str, object]) -> Request:
-    """The request of a decoded payload. Raises InvalidPayload, or TooLarge with the limit that it exceeds."""
+    """Validate a decoded payload and return its request. Raises InvalidPayload, or TooLarge with the exceeded limit."""
     for name in given:
         if name not in _MEMBERS:
             raise InvalidPayload(f"a request has no {name!r}")
@@ -398,23 +397,23 @@ def _check(request: Request) -> None:
     if method not in READ_METHODS and method not in WRITE_METHODS:
         raise InvalidPayload(f"no document takes the method {method!r}")
     if not isinstance(path, str) or not path.startswith("/"):
-        raise InvalidPayload("the path of a request begins with /")
+        raise InvalidPayload("the request path must start with /")
     if len(path.encode()) > REQUEST_PATH_BYTES_MAX:
-        raise TooLarge(f"a path has at most {REQUEST_PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
+        raise TooLarge(f"the path must be at most {REQUEST_PATH_BYTES_MAX} bytes", limit="request_path_bytes_max")
     if not isinstance(media_type, str) or not _is_media_type(media_type):
-        raise InvalidPayload("the media type of the body is none")
+        raise InvalidPayload("the body has an invalid media type")
     query = request.query
     if query and sum(len(name.encode()) + len(value.encode()) for name, value in query.items()) > REQUEST_QUERY_BYTES_MAX:
-        raise TooLarge(f"a query has at most {REQUEST_QUERY_BYTES_MAX} bytes", limit="request_query_bytes_max")
+        raise TooLarge(f"the query must be at most {REQUEST_QUERY_BYTES_MAX} bytes", limit="request_query_bytes_max")
     for name, value in request.headers.items():
         if name not in REQUEST_HEADERS:
             raise InvalidPayload(f"documents see no header {name!r}")
         if len(value) > REQUEST_HEADER_BYTES_MAX:
-            raise TooLarge(f"{name} has at most {REQUEST_HEADER_BYTES_MAX} bytes", limit="request_header_bytes_max")
+            raise TooLarge(f"{name} must be at most {REQUEST_HEADER_BYTES_MAX} bytes", limit="request_header_bytes_max")
         if not _is_header(value):
             raise InvalidPayload(f"the header {name} is not printable ASCII")
     if len(request.body) > REQUEST_BODY_BYTES_MAX:
-        raise TooLarge(f"a body has at most {REQUEST_BODY_BYTES_MAX} bytes", limit="request_body_bytes_max")
+        raise TooLarge(f"the body must be at most {REQUEST_BODY_BYTES_MAX} bytes", limit="request_body_bytes_max")
 
 
 def _texts(given: Mapping[str, object], member: str) -> dict[str, str]:
@@ -422,22 +421,22 @@ def _texts(given: Mapping[str, object], member: str) -> dict[str, str]:
         return {}
     texts = given[member]
     if not isinstance(texts, dict) or not all(isinstance(value, str) for value in texts.values()):
-        raise InvalidPayload(f"the {member} of a request are texts by name")
+        raise InvalidPayload(f"the {member} of a request must be an object with string values")
     return dict(sorted(texts.items()))
 
 
 def _checked_body(given: Mapping[str, object]) -> bytes:
     text, raw = given.get("text", ""), given.get("bytes", "")
     if not isinstance(text, str) or not isinstance(raw, str) or (text and raw):
-        raise InvalidPayload("the body of a request is `text`, or `bytes` in base64")
+        raise InvalidPayload("the body of a request must be either a `text` string or base64 `bytes`")
     try:
         return base64.b64decode(raw, validate=True) if raw else text.encode("utf-8")
     except (binascii.Error, ValueError):
-        raise InvalidPayload("the `bytes` of a request are not base64") from None
+        raise InvalidPayload("the `bytes` of a request are not valid base64") from None
 
 
 def decoded(payload: bytes) -> Request:
-    """The request of a canonical payload, without checking it again."""
+    """Decode a canonical payload without validating it again."""
     plain: dict[str, Any] = canonical_json.decode(payload)
     return Request(
         plain["method"],
@@ -450,7 +449,7 @@ def decoded(payload: bytes) -> Request:
 
 
 def answered(response: Response) -> dict[str, Any]:
-    """The JSON form of a response. Raises ValueError for headers that were set later and cannot be sent."""
+    """Convert a response to JSON. Raises ValueError if invalid headers were added after it was constructed."""
     plain: dict[str, Any] = {"status": response.status}
     default = "" if not response.body else TEXT_MEDIA_TYPE if isinstance(response.body, str) else BYTES_MEDIA_TYPE
     if media_type := response.media_type or default:

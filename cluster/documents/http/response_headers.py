@@ -1,7 +1,7 @@
-"""What a client gets for an answer of a handler: its status, its headers and its body.
+"""Converts a handler's result to the HTTP status, headers and body that the client receives.
 
-A handler sets few headers. The others follow from what it answers: reads get an ETag, so that a client that has the content
-gets 304 instead.
+A handler can set only a few headers, and the rest are derived from its result. Reads get an ETag, so a client with a current
+copy receives 304.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ TAG_BYTES: Final = 16
 
 
 def response_of(plain: Mapping[str, Any], if_none_match: str, *, reads: bool) -> tuple[int, dict[str, str], bytes]:
-    """Status, headers by name in lower case, and body. plain: the answer as a document returns it."""
+    """Return the status, the headers with lower-case names, and the body. plain: the document's result, as decoded JSON."""
     status: int = plain["status"]
     headers: dict[str, str] = dict(plain.get("headers", {}))
     body = body_of(plain)

@@ -1,10 +1,11 @@
-"""Which HTTP handler takes a request: `@read.http("/feed")` and `@on.http("/hook")`.
+"""Routes HTTP requests to handlers such as `@read.http("/feed")` and `@on.http("/hook")`.
 
-A path consists of parts, each of them text or a name in braces: "/posts/{number}". The part that stands for a name is given
-to the handler's parameter of that name, as str or int. When several paths fit, text is preferred to names, from the left.
+Each component of a path is either a literal or a parameter in braces: "/posts/{number}". A path parameter is passed to the
+handler's parameter of the same name, as str or int. If several paths match, literals take precedence over parameters, from left
+to right.
 
-Invariant: method and path of a request alone choose the handler, and at most one handler takes it. Nothing here runs a
-handler: execution/instance.py runs writes, get_requests.py runs reads.
+Invariant: a request's method and path alone select at most one handler. This module does not run handlers:
+execution/instance.py runs writes, and get_requests.py runs reads.
 """
 
 from __future__ import annotations
@@ -44,25 +45,25 @@ from cluster.ids import Principal
 ROUTES_MAX: Final = 256
 PARTS_MAX: Final = 16
 BLOB: Final = "-blob"
-"""The path below which the gateway serves the blobs of a document by their hashes, to clients whose view shows them."""
+"""The path under which the gateway serves a document's blobs by hash, to clients whose view includes them."""
 WATCH: Final = "-watch"
-"""The path at which the gateway sends the view of a document and its changes."""
+"""The path at which the gateway streams a document's view and its deltas."""
 TOKEN: Final = "-token"
-"""The path at which the gateway of a secure cluster gives a page its token."""
+"""The path at which the gateway of a secure cluster issues a token to a web page."""
 ADD: Final = "-add"
-"""The path below which the gateway takes additions to the tallies of a document, by their names."""
+"""The path under which the gateway accepts increments to a document's tallies, by tally name."""
 AGGREGATE: Final = "-aggregate"
-"""The path below which the gateway answers with aggregates over all documents of the space."""
+"""The path under which the gateway serves the aggregates of the space."""
 UPLOAD: Final = "-upload"
-"""The path at which the gateway takes a file for the messages of the document."""
-RESERVED: Final = {STATIC: "the files of the bundle", BLOB: "the files of the document's state"}
+"""The path at which the gateway accepts file uploads for a document's messages."""
+RESERVED: Final = {STATIC: "static files", BLOB: "the document's blobs"}
 RESERVED_IN_NEWER_CODE: Final = {
-    WATCH: "the changes of the document",
-    TOKEN: "the tokens of its pages",
-    ADD: "the tallies of the document",
+    WATCH: "watching the document",
+    TOKEN: "the tokens of web pages",
+    ADD: "tally increments",
     AGGREGATE: "aggregates",
 }
-RESERVED_SINCE_0_3: Final = {UPLOAD: "the files that its messages bring"}
+RESERVED_SINCE_0_3: Final = {UPLOAD: "file uploads"}
 _PART: Final = re.compile(r"[A-Za-z0-9._~-]{1,64}\Z")
 _NAMED: Final = re.compile(r"\{([A-Za-z_][A-Za-z0-9_]{0,62})\}\Z")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,18}\Z", re.ASCII)
@@ -72,9 +73,9 @@ _TAKES_WRITE: Final = "(self, ctx: Command, request: Request)"
 
 
 class Body(StateType):
-    """The type of what an HTTP handler returns.
+    """The return type of an HTTP handler.
 
-    shown: the type of a JSON body. None for text, and for a Response, which has its own media type.
+    shown: the type of a JSON body. None for a string, and for a Response, which has its own media type.
     """
 
     __slots__ = ("kind", "shown")
@@ -90,27 +91,27 @@ class Body(StateType):
             return self.shown.admit(value, depth)
         if self.kind is None:
             if value is not None:
-                raise TypeError(f"the handler answers nothing, but returned {type(value).__name__}")
+                raise TypeError(f"the handler is declared to return None, but returned {type(value).__name__}")
             charge_items(RESPONSE_ITEMS)
             return _NO_CONTENT
         if not isinstance(value, self.kind):
-            raise TypeError(f"the handler answers {self.kind.__name__}, but returned {type(value).__name__}")
+            raise TypeError(f"the handler is declared to return {self.kind.__name__}, but returned {type(value).__name__}")
         return Response(value) if isinstance(value, str) else value
 
     def json_schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
-        """JSON Schema of a JSON body; the media type of text; empty for a Response."""
+        """Describe the body: a JSON Schema for JSON, the media type for a string, and nothing for a Response."""
         if self.shown is not None:
             return {"contentMediaType": JSON_MEDIA_TYPE, "contentSchema": self.shown.json_schema(definitions)}
         return {"contentMediaType": TEXT_MEDIA_TYPE} if self.kind is str else {}
 
 
 def as_json(shown: object) -> dict[str, Any]:
-    """The response with this JSON body."""
+    """Build a response with this JSON body."""
     return {"status": 200, "media_type": JSON_MEDIA_TYPE, "text": canonical_json.encode(shown).decode()}
 
 
 class _JsonBodyRedactor:
-    """Removes hidden fields from a handler's result, and makes it a JSON body."""
+    """A redactor that removes hidden fields from an HTTP handler's result and wraps the result in a JSON response."""
 
     __slots__ = ("_redactor", "per_viewer")
 
@@ -124,13 +125,16 @@ class _JsonBodyRedactor:
 
 
 class Route(Channel):
-    """One HTTP handler. It is a channel that clients cannot name: they send a request to HTTP_CHANNEL, and its method and
-    path choose the route.
+    """An HTTP handler with its method and path.
+
+    It is a channel that clients cannot address by name: they send a request to HTTP_CHANNEL, and the request's method and path
+    select the route.
 
     method, path: as declared.
-    parts: of the path. A name in braces is (name, whether it is a number). is_text: whether there is none.
+    parts: the path's components. A path parameter is the pair (name, whether it is an integer).
+    is_text: whether the path has no parameters.
     given: which of `who` and `request` the handler takes.
-    query: parameters that a request may name in its query, and whether each is a number.
+    query: the handler's query parameters, and whether each is an integer.
     """
 
     __slots__ = ("given", "is_text", "method", "parts", "path", "query")
@@ -160,17 +164,17 @@ class Route(Channel):
 
     @property
     def shape(self) -> tuple[str, ...]:
-        """The path with names left out. Routes of equal shape take the same requests."""
+        """The path without its parameter names. Routes of equal shape match the same requests."""
         return tuple(part if isinstance(part, str) else "{}" for part in self.parts)
 
     def fits(self, parts: list[str]) -> bool:
-        """Whether the parts of a path fit this route."""
+        """Whether the components of a path match this route."""
         if len(parts) != len(self.parts):
             return False
         return all(_fits(wanted, part) for wanted, part in zip(self.parts, parts, strict=True))
 
     def arguments_of(self, request: Request) -> dict[str, Any]:
-        """The arguments of the handler, beside the document and `ctx` or `who`."""
+        """Return the handler's arguments, other than the document and `ctx` or `who`."""
         arguments: dict[str, Any] = {"request": request} if "request" in self.given else {}
         for wanted, part in () if self.is_text else zip(self.parts, parts_of(request.path), strict=True):
             if not isinstance(wanted, str):
@@ -180,16 +184,16 @@ class Route(Channel):
             value = request.query.get(name)
             if number and value and not _INTEGER.match(value):
                 raise BadRequest(f"{name} is no whole number")
-            if value or (value is not None and not number):  # forms send fields that are left empty
+            if value or (value is not None and not number):  # forms submit empty fields too
                 arguments[name] = int(value) if number else value
         return arguments
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
-        """See Channel. For a request that writes."""
+        """See Channel. Used for write requests."""
         return self.arguments_of(decoded(payload))
 
     def schema(self, definitions: dict[str, Any]) -> dict[str, Any]:
-        """How to call the route, and what it answers."""
+        """Describe the route's parameters and response."""
         assert isinstance(self.result, Body)
         answer = self.result.json_schema(definitions)
         shown = {"method": self.method, "path": self.path, "parameters": _types(self.parts), "answer": answer}
@@ -197,7 +201,7 @@ class Route(Channel):
 
 
 def _types(named: Iterable[str | tuple[str, bool]]) -> dict[str, Any]:
-    """JSON Schema of each name in braces or in the query."""
+    """The JSON Schema of each path or query parameter."""
     return {one[0]: {"type": "integer" if one[1] else "string"} for one in named if not isinstance(one, str)}
 
 
@@ -208,12 +212,12 @@ def _fits(wanted: str | tuple[str, bool], part: str) -> bool:
 
 
 def parts_of(path: str) -> list[str]:
-    """The parts of a path; none of "/"."""
+    """Split a path into its components. The path "/" has none."""
     return path[1:].split("/") if path != "/" else []
 
 
 class _Line(msgspec.Struct):
-    """The part of a request's payload that chooses the route."""
+    """The method and path in a request's payload, which select the route."""
 
     method: str
     path: str
@@ -223,35 +227,35 @@ _line_of = msgspec.json.Decoder(_Line).decode
 
 
 class Routes:
-    """All HTTP handlers of a class, and the static files of its bundle by path."""
+    """The routing table of a document class: its HTTP handlers, and the static files of its bundle."""
 
     __slots__ = ("_by_text", "all", "files", "page")
 
     def __init__(self) -> None:
         self.all: list[Route] = []
         self._by_text: dict[tuple[str, str], Route] = {}
-        """Those without names in their paths, by method and path. Text is preferred, so no other route takes their requests."""
+        """The routes without path parameters, by method and path. Literals take precedence, so a match here is final."""
         self.files: Mapping[str, StaticFile] = {}
         self.page = ""
-        """The path of the file that everybody is shown at "/". Then all files are for everybody."""
+        """The path of the public page served at "/". If it is set, all static files are public."""
 
     def add(self, route: Route) -> str:
-        """Add a route. Returns the reason when it cannot be added."""
+        """Add a route. Returns an error message if it cannot be added, otherwise an empty string."""
         for known in self.all:
             if known.method == route.method and known.shape == route.shape:
-                return f"{route.method} {route.path} is taken by {known.function.__name__} already"
+                return f"{route.method} {route.path} is already handled by {known.function.__name__}"
         if len(self.all) >= ROUTES_MAX:
-            return f"a class has at most {ROUTES_MAX} HTTP handlers"
+            return f"at most {ROUTES_MAX} HTTP handlers are allowed per class"
         if route.is_text:
             self._by_text[route.method, route.path] = route
         self.all.append(route)
         self.all.sort(key=lambda one: [(not isinstance(part, str), str(part)) for part in one.parts])
-        if METER.semantics >= 3:  # in older code the names in braces count too, by the alphabet
+        if METER.semantics >= 3:  # older formats also order routes by the names of their parameters
             self.all.sort(key=lambda one: [(part == "{}", part) for part in one.shape])
         return ""
 
     def route_of(self, request: Request | _Line) -> Route:
-        """The route that takes a request. Raises UnknownRoute."""
+        """Return the route that matches a request. Raises UnknownRoute."""
         known = self._by_text.get((request.method, request.path))
         if known is not None:
             return known
@@ -266,20 +270,20 @@ class Routes:
         return self.files.get(self.page if path == "/" else path)
 
     def unknown(self, request: Request | _Line) -> UnknownRoute:
-        """The error for a request that no route takes. Its `allow` lists the methods that the path has."""
+        """Build the error for a request that matches no route. Its `allow` lists the methods that the path supports."""
         parts = parts_of(request.path)
         methods = {route.method for route in self.all if route.fits(parts)}
         if request.path in self.files:
             methods.add("GET")
         if "GET" in methods:
             methods.add("HEAD")
-        why = f"nothing of the document takes {request.method} {request.path}"
+        why = f"the document has no handler for {request.method} {request.path}"
         if request.path.startswith(f"/{STATIC}/") and not methods:
-            why = f"the package of the document has no file {request.path[1:]}"
+            why = f"the document's package has no file {request.path[1:]}"
         return UnknownRoute(why, allow=", ".join(sorted(methods)))
 
     def check(self, given: Mapping[str, object]) -> Request:
-        """The request in a payload that writes. Raises InvalidPayload, TooLarge or UnknownRoute."""
+        """Validate the payload of a write and return its request. Raises InvalidPayload, TooLarge or UnknownRoute."""
         request = checked(given)
         if request.method not in WRITE_METHODS:
             raise self.unknown(request)
@@ -287,7 +291,7 @@ class Routes:
         return request
 
     def of_payload(self, payload: bytes) -> Route:
-        """The route of a write whose payload `check` let pass."""
+        """Return the route of a write whose payload has passed `check`."""
         return self.route_of(_line_of(payload))
 
 
@@ -298,13 +302,13 @@ def read_route(
     type_of_result: Callable[[], StateType | None],
     refuse: Refuse,
 ) -> Route | None:
-    """Read the declaration of one handler. None when it was refused.
+    """Build the route for one handler. Returns None after reporting an invalid declaration to `refuse`.
 
-    type_of_result: gives the type of a JSON body, and reports a type that state cannot hold.
+    type_of_result: returns the type of a JSON body, and reports a type that the state cannot store.
     """
     writes = mark.kind == "write-http"
     if mark.method not in (WRITE_METHODS if writes else READ_METHODS):
-        refuse("http-route", f"no handler takes the method {mark.method!r}", f"use one of {', '.join(WRITE_METHODS)}")
+        refuse("http-route", f"unsupported HTTP method {mark.method!r}", f"use one of {', '.join(WRITE_METHODS)}")
         return None
     names = _path(mark.path, refuse)
     if names is None:
@@ -321,25 +325,25 @@ def read_route(
 
 
 def _path(path: object, refuse: Refuse) -> list[tuple[str, str | None]] | None:
-    """The parts of a declared path, each with its name if it is one in braces."""
-    fix = 'write it like "/posts/{number}": parts of letters, digits and ._~-, or a name in braces'
+    """Parse a declared path into its components, each paired with its parameter name or None."""
+    fix = 'write it like "/posts/{number}": each component is letters, digits and ._~-, or a parameter in braces'
     if not isinstance(path, str) or not path.startswith("/"):
-        refuse("http-route", "the path of an HTTP handler begins with /", fix)
+        refuse("http-route", "the path of an HTTP handler must start with /", fix)
         return None
     parts: list[tuple[str, str | None]] = []
     for part in parts_of(path):
         named = _NAMED.match(part)
         if named is None and (not _PART.match(part) or part in (".", "..")):
-            refuse("http-route", f"the path {path!r} has a part {part!r}", fix)
+            refuse("http-route", f"the path {path!r} has an invalid component {part!r}", fix)
             return None
         parts.append((part, None if named is None else named[1]))
     if len(parts) > PARTS_MAX:
-        refuse("http-route", f"the path {path!r} has more than {PARTS_MAX} parts", "use the query")
+        refuse("http-route", f"the path {path!r} has more than {PARTS_MAX} components", "use query parameters")
         return None
     reserved = RESERVED | RESERVED_IN_NEWER_CODE if METER.semantics >= 2 else RESERVED
     reserved = reserved | RESERVED_SINCE_0_3 if METER.semantics >= 3 else reserved
     if parts and parts[0][0] in reserved:
-        refuse("http-route", f"at /{parts[0][0]} there are {reserved[parts[0][0]]}", "choose another path")
+        refuse("http-route", f"/{parts[0][0]} is reserved for {reserved[parts[0][0]]}", "choose another path")
         return None
     return parts
 
@@ -347,13 +351,13 @@ def _path(path: object, refuse: Refuse) -> list[tuple[str, str | None]] | None:
 def _parameters(
     function: Callable[..., Any], hints: dict[str, Any], names: list[tuple[str, str | None]], writes: bool, refuse: Refuse
 ) -> tuple[frozenset[str], frozenset[str], dict[str, bool]] | None:
-    """The names of the path that are numbers, which of `who` and `request` the handler takes, and what the query may have."""
+    """Return the integer path parameters, which of `who` and `request` the handler takes, and its query parameters."""
     takes = _TAKES_WRITE if writes else _TAKES_READ
     parameters = list(inspect.signature(function).parameters.values())[1:]
     given = set()
     if writes:
         if not parameters or hints.get(parameters[0].name) is not Command:
-            refuse("signature", f"an HTTP handler that writes takes {takes} and the names of its path", "add the parameter")
+            refuse("signature", f"an @on.http handler must take {takes} and its path parameters", "add the parameter")
             return None
         parameters = parameters[1:]
     elif parameters and parameters[0].name == "who" and hints.get("who") is Principal:
@@ -367,36 +371,36 @@ def _parameters(
         if parameter.name == "request" and kind is Request and "request" not in wanted:
             given.add("request")
         elif parameter.name in ("who", "request") and parameter.name not in wanted:
-            refuse("signature", f"{parameter.name} is no name of the path", f"take {takes} and the names of the path")
+            refuse("signature", f"{parameter.name} is not a path parameter", f"declare {takes} and the path parameters")
             return None
         elif parameter.name not in wanted and parameter.default is not parameter.empty and METER.semantics >= 2:
             if (kind := _plain(kind)) in (str, int):
                 query[parameter.name] = kind is int
-            # another path of the handler, or a message, gives the others
+            # Parameters of other types are supplied by another route of the handler or by a message.
         elif parameter.name not in wanted or (kind := _plain(kind)) not in (str, int):
-            reason = f"{parameter.name} is neither `request: Request` nor, as str or int, a name of the path"
-            refuse("signature", reason, f"take {takes} and the names of the path")
+            reason = f"{parameter.name} is neither `request: Request` nor a path parameter of type str or int"
+            refuse("signature", reason, f"declare {takes} and the path parameters")
             return None
         elif kind is int:
             numbers.add(parameter.name)
     missing = [name for name in wanted if name not in {parameter.name for parameter in parameters}]
     if missing or len(set(wanted)) < len(wanted):
-        reason = f"the handler has no parameter {missing[0]}" if missing else "a name is in the path twice"
-        refuse("http-route", f"{reason}, and the path names it", "take every name of the path, each once")
+        reason = f"the handler has no parameter {missing[0]}" if missing else "a parameter is repeated"
+        refuse("http-route", f"invalid path parameters: {reason}", "declare every path parameter exactly once")
         return None
     return frozenset(numbers), frozenset(given), query
 
 
 def _plain(kind: object) -> object:
-    """`int` for `int | None`: a parameter that not every path gives."""
+    """Unwrap `int | None` to `int`, for a parameter that only some of a handler's paths supply."""
     kinds = set(get_args(kind)) - {type(None)}
     return kinds.pop() if len(kinds) == 1 and METER.semantics >= 2 else kind
 
 
 def _body(hints: dict[str, Any], type_of_result: Callable[[], StateType | None], refuse: Refuse) -> Body | None:
-    """What the handler answers."""
+    """Determine the handler's return type."""
     if "return" not in hints:
-        refuse("annotation", "the result has no type", "write `-> Response`, `-> str`, `-> None` or what is answered as JSON")
+        refuse("annotation", "the return type is missing", "write `-> Response`, `-> str`, `-> None` or the JSON body's type")
         return None
     result = hints["return"]
     if result is type(None):

@@ -1,9 +1,9 @@
-"""Static files of a bundle: everything below `static/` of its package is served unchanged.
+"""The static files of a bundle: everything under its package's `static/` directory is served unchanged.
 
-They are data: never imported or executed. A file is found by its exact path in the bundle and in no other way, so no path
-can lead out of the bundle. The code that a document runs decides which file a path means.
+The files are never imported or executed. They are looked up only by their exact path in the bundle, so path traversal is
+impossible. A document serves the files of the bundle that it currently runs.
 
-Invariant: equal bundles serve equal bytes with equal tags, on every node.
+Invariant: equal bundles serve equal bytes with equal tags on every node.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 STATIC: Final = "static"
-"""The directory of a package, and the first part of the paths at which its files are served."""
+"""The name of the directory in a package, and the first component of the URL paths of its files."""
 TAG_BYTES: Final = 16
 HTML: Final = "text/html; charset=utf-8"
 
@@ -52,13 +52,16 @@ MEDIA_TYPES: Final = {
     "woff2": "font/woff2",
     "xml": "application/xml",
 }
-"""Media types by extension. A table of our own, because that of the operating system differs between machines."""
+"""Media types by extension. The operating system's table is not used, because it differs between machines."""
 DEFAULT_MEDIA_TYPE: Final = "application/octet-stream"
 
 
 @dataclass(frozen=True, slots=True)
 class StaticFile:
-    """tag: an entity tag of the content, without quotes."""
+    """A file from a bundle that is served unchanged over HTTP.
+
+    tag: the ETag of the content, without quotes.
+    """
 
     content: bytes
     media_type: str
@@ -66,12 +69,12 @@ class StaticFile:
 
 
 def is_static(path: str) -> bool:
-    """Whether a path of a bundle is served: below `static/` of a package at the top level."""
+    """Whether a bundle path is a static file, that is, under `static/` in a top-level package."""
     return path.split("/", 2)[1:2] == [STATIC] and path.count("/") > 1
 
 
 def static_files(files: Iterable[tuple[str, bytes]], package: str) -> dict[str, StaticFile]:
-    """The static files of one package of a bundle, by the path at which a document serves them: /static/page.css."""
+    """Return the static files of one package in a bundle, by URL path, such as /static/page.css."""
     found = {}
     for path, content in files:
         top, _, inside = path.partition("/")

@@ -1,11 +1,11 @@
-"""Redacts the stored answer of a command on its way to the sender.
+"""Redacts the stored result of a command before it is returned to the sender.
 
-The runtime composes three answers from the state: the sum of a tally, the text in a `StaleEdit`, and the records that a refusal
-of bundle format 1 carries. Replay compares stored answers, so code of formats 1 to 3 still stores all three in full. Newer code
-stores nothing hidden.
+The runtime builds three kinds of result from the state: a tally's total, the text in a `StaleEdit`, and the records in a
+refusal of bundle format 1. Replay compares stored results, so formats 1 to 3 still store all three in full. Newer formats store
+no hidden data.
 
-Invariant: what is withheld depends on the class and the channel alone, so a retry gets the same answer as the first attempt
-while the gate admits its sender.
+Invariant: redaction depends only on the class and the channel, so a retry gets the same result as the first attempt, as long as
+the gate admits the sender.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ _GATED: Final = frozenset((CONNECT_CHANNEL, DELETE_CHANNEL, HTTP_CHANNEL))
 
 @dataclass(slots=True, frozen=True)
 class AnswerRedactor:
-    """What one class withholds from answers.
+    """A filter that removes hidden data from the command results of one document class.
 
     hides_text: whether the class has a `Text` that some viewer may not see.
     tallies: the tallies with `add=` that some viewer may not see.
-    records: the hidden fields of each record, by the names of all its fields. Empty after format 1, because a refusal
-    then drops these fields before it is stored.
+    records: the hidden fields of each record type, keyed by the set of all its field names. Empty after format 1, where a
+    refusal drops these fields before it is stored.
     """
 
     hides_text: bool = False
@@ -49,12 +49,12 @@ class AnswerRedactor:
     records: Mapping[frozenset[str], frozenset[str]] = field(default_factory=dict)
 
     def withholds_text(self, channel: str) -> bool:
-        """Whether a `StaleEdit` on this channel loses its text. Even a public text is only for those whom the gate admits."""
+        """Whether to remove the text from a `StaleEdit` on this channel. Even a public text requires passing the gate."""
         is_message = bool(channel) and not channel.startswith("-")
         return self.hides_text or not (is_message or channel in _GATED)
 
     def redact(self, channel: str, payload: bytes, code: int, answer: bytes) -> Redacted:
-        """The answer to a command as its sender may see it."""
+        """Return a command's result as its sender may see it."""
         if code == _REFUSED:
             hides_text = self.withholds_text(channel)
             if hides_text or self.records:
@@ -67,7 +67,7 @@ class AnswerRedactor:
         return Redacted(answer)
 
     def _added(self, payload: bytes, answer: bytes) -> bytes:
-        """The answer to merged additions. A retry may bring a payload that nobody has checked."""
+        """Redact the result of coalesced tally increments. The payload of a retry may not have been validated."""
         try:
             if decode_additions(payload).tally not in self.tallies:
                 return answer
@@ -83,14 +83,17 @@ class AnswerRedactor:
                 shown = ["", index]
             case {"arguments": arguments}:
                 shown = self._without_hidden_fields(arguments)
-            case _:  # another document is told only the name
+            case _:  # a refusal sent to another document contains only the name
                 return answer
         if shown == body["arguments"]:
             return answer
-        return canonical_json.encode(body | {"message": body["name"], "arguments": shown})  # the message may quote them
+        # the message may quote the hidden values
+        return canonical_json.encode(body | {"message": body["name"], "arguments": shown})
 
     def _without_hidden_fields(self, value: Any) -> Any:
-        """A stored refusal does not name the types of its arguments, so a record is recognized by its fields."""
+        """Remove hidden record fields. A stored refusal has no type information, so records are identified by their field
+        names.
+        """
         if isinstance(value, list):
             return [self._without_hidden_fields(item) for item in value]
         if isinstance(value, dict):
@@ -100,11 +103,11 @@ class AnswerRedactor:
 
 
 WITHOUT_CODE: Final = AnswerRedactor(hides_text=True)
-"""For a document that has no code to ask, such as a deleted one."""
+"""The redactor for a document without code, such as a deleted one."""
 
 
 def answer_redactor(declaration: Declaration, classes: Callable[[], Iterable[type]]) -> AnswerRedactor:
-    """The redactor of a class. classes: finds those of its bundle, which takes a search of all modules."""
+    """Build the redactor of a class. classes: lists the bundle's classes; it is lazy because it scans all modules."""
     specs = declaration.fields.values()
     hidden = [spec.type for spec in specs if not is_for_everyone(spec)]
     stored = [spec.type for spec in specs]
@@ -123,14 +126,14 @@ def answer_redactor(declaration: Declaration, classes: Callable[[], Iterable[typ
 
 
 def _hiding_records(kinds: Iterable[StateType]) -> Iterator[tuple[RecordType, set[str]]]:
-    """The records within these types that have hidden fields, each with the names of those fields."""
+    """Yield each record type within these types that has hidden fields, with the names of those fields."""
     for kind in _reachable(kinds):
         if isinstance(kind, RecordType) and (names := {name for name in kind.fields if not is_public(kind, name)}):
             yield kind, names
 
 
 def _reachable(kinds: Iterable[StateType]) -> Iterator[StateType]:
-    """These types and all types inside them, each once."""
+    """Yield these types and all types nested in them, once each."""
     pending, seen = list(kinds), set()
     while pending:
         kind = pending.pop()

@@ -1,9 +1,9 @@
-"""The arguments that a viewer gives to views and windows: `{view: {parameter: value}, table: {"latest": rows}}`.
+"""Validates a viewer's arguments for views and windows: `{view: {parameter: value}, table: {"latest": rows}}`.
 
-The parameters of a view beside `who` are its arguments. If one without a default is missing, the view is absent. windows.py has
-those of a window.
+A view function's parameters other than `who` are its arguments. If a required one is missing, the view is absent. windows.py
+describes the arguments of windows.
 
-Invariant: equal arguments have equal canonical bytes, so viewers with the same arguments share what is computed.
+Invariant: equal arguments have the same canonical encoding, so viewers with equal arguments share computed results.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _DEPTH_MAX: Final = 16
 
 
 class Arguments:
-    """Checked arguments.
+    """A viewer's validated arguments for view functions and table windows.
 
-    canonical: as JSON bytes, b"" when there are none.
-    given: decoded, by the name of the view or table.
+    canonical: the canonical JSON encoding, or b"" if there are none.
+    given: the decoded arguments, by view or table name.
     """
 
     __slots__ = ("canonical", "given")
@@ -46,19 +46,19 @@ NO_ARGUMENTS: Final = Arguments(b"", {})
 
 
 def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
-    """Check arguments against a class. Raises InvalidArguments, which names the view and the parameter."""
+    """Validate arguments against a class. Raises InvalidArguments, which names the view and the parameter."""
     if raw in (b"", b"{}"):
         return NO_ARGUMENTS
     try:
         asked = canonical_json.parse(raw, bytes_max=ARGUMENTS_BYTES_MAX, depth_max=_DEPTH_MAX)
     except InvalidPayload as error:
-        raise InvalidArguments(f"the arguments are not JSON as it is taken here: {error}") from None
+        raise InvalidArguments(f"the arguments are not valid JSON: {error}") from None
     views = {view.name: view for view in declaration.views}
     given: dict[str, dict[str, Any]] = {}
     for name in sorted(asked):
         values = asked[name]
         if not isinstance(values, dict):
-            raise InvalidArguments(f"the arguments of {name} are not an object", view=name)
+            raise InvalidArguments(f"the arguments of {name} must be an object", view=name)
         spec = declaration.fields.get(name)
         if name in views:
             members = _members(name, {one.name: one.type for one in views[name].parameters}, values)
@@ -77,7 +77,7 @@ def _members(view: str, types: dict[str, Any], values: dict[str, Any]) -> dict[s
         if name not in types:
             raise InvalidArguments(f"view {view} takes no argument {name!r}", view=view, argument=name)
     members = {}
-    for name, kind in types.items():  # in declared order, whatever order they were given in
+    for name, kind in types.items():  # use declaration order, so that the encoding is canonical
         if name in values:
             try:
                 members[name] = kind.to_json(read(kind, values[name]))

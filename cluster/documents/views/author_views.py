@@ -1,4 +1,4 @@
-"""Views that the author has written, and their results as viewers see them."""
+"""Evaluates a document's view functions (`@read.view`) and tracks their results for viewers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NOTHING: Final[Reads] = frozenset()
 
 
 class ViewSource:
-    """A view of the author."""
+    """The `Source` that computes a member of a document's view by calling a `@read.view` function."""
 
     __slots__ = ("name", "per_viewer", "policies", "redactor", "view")
 
@@ -58,7 +58,7 @@ class ViewSource:
 
 
 class ViewPart:
-    """The result of a view. Viewers share it."""
+    """The cached result of a view function, with the fields that it read. Viewers can share it."""
 
     __slots__ = ("_arguments", "_from", "_patch", "_reads", "_source", "_value", "failed")
 
@@ -73,7 +73,7 @@ class ViewPart:
 
     @property
     def reads(self) -> Reads:
-        """The fields that the view read."""
+        """The fields that the view function read."""
         return self._reads
 
     @property
@@ -98,7 +98,7 @@ class ViewPart:
             if self._source.per_viewer:
                 return now, patch
             now._from, now._patch = self, patch
-            self._from = None  # otherwise every part would keep all earlier ones in memory
+            self._from = None  # otherwise every part would keep all its predecessors alive
         return now, now._patch
 
     def copy(self) -> ViewPart:

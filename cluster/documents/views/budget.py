@@ -1,7 +1,7 @@
-"""The total budget of the policies that decide what one viewer sees of one field.
+"""The total step budget for the policies that determine what one viewer sees of one field.
 
-A policy runs once for each row or record, with a budget for that run. The total grows with the number of runs, so a cheap
-policy fits a table of any size, while one that loops over another table does not.
+A policy runs once per row or record, with its own budget for each run. The total budget grows with the number of runs, so a
+cheap policy works on a table of any size, whereas one that loops over another table does not.
 """
 
 from __future__ import annotations
@@ -12,16 +12,18 @@ from cluster.documents.meter import Series
 from cluster.documents.quarantine import QUARANTINE, Read, ReadAborted
 
 ROW_STEPS_MAX: Final = 10_000
-"""Steps that a policy may use for one row."""
+"""The step budget of a policy for one row."""
 FIELD_STEPS_MAX: Final = 2_000_000
 FIELD_STEPS_PER_ROW: Final = 100
-"""What each run of a policy adds to FIELD_STEPS_MAX."""
+"""The steps that each policy run adds to FIELD_STEPS_MAX."""
 
 
 class FieldBudget(Series):
-    """The budget for one pass over a field. read: names the field and the viewer. runs: of policies, so far.
+    """The step budget shared by all policy runs in one viewer's pass over a field.
 
-    Raises ReadAborted if the viewer has spent such a budget lately.
+    read: identifies the field and the viewer.
+    runs: the number of policy runs so far.
+    The constructor raises ReadAborted if the viewer has recently exhausted this budget.
     """
 
     __slots__ = ("_read", "runs")
@@ -33,11 +35,11 @@ class FieldBudget(Series):
         self.runs = 0
 
     def spend(self, steps: int, policy: str) -> None:
-        """Count one run of a policy. Raises ReadAborted when the budget is spent."""
+        """Charge one policy run. Raises ReadAborted if the budget is exhausted."""
         self.runs += 1
         self.steps += steps
         if self.steps > FIELD_STEPS_MAX + FIELD_STEPS_PER_ROW * self.runs:
-            why = f"the limit of steps for a field was reached: {FIELD_STEPS_MAX}, and {FIELD_STEPS_PER_ROW} for each row"
+            why = f"the policies of a field exceeded their step limit: {FIELD_STEPS_MAX}, plus {FIELD_STEPS_PER_ROW} per row"
             aborted = ReadAborted("steps", f"  in {policy}\nBudgetExceeded: {why}")
             QUARANTINE.add(self._read, aborted)
             raise aborted

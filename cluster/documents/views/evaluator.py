@@ -1,17 +1,17 @@
-"""`Evaluator`: runs the gates, policies and views of one document, and remembers their results.
+"""`Evaluator`, which runs the gates, policies and view functions of one document and caches their results.
 
-A result is kept with the names of the fields that the code read, and computed again only after one of these was written.
-This is sound because author code is deterministic: as long as no field that it read has changed, running it again reads the
-same fields and gives the same result. A view that does not take `who` is computed once for all viewers.
+Each result is cached with the set of fields that the code read, and is recomputed only after one of them is written. This is
+sound because document code is deterministic: while those fields are unchanged, it reads the same fields and returns the same
+result. A view function that does not take `who` is computed once for all viewers.
 
-A view that fails or exceeds its budget is absent. Its member of `-errors` is an id, which follows from the document and the
-name of the view. The traceback is kept in `failures` for the operators.
+A view function that fails or exceeds its budget is absent from the view. Its entry in `-errors` is an id derived from the
+document and the function's name. The traceback is kept in `failures` for operators.
 
-A read is aborted when the node's guard interrupts it, or when the policies of a field have spent their total budget
-(`budget.py`). It then fails in the same way, but that result is never remembered (`cluster.documents.quarantine`).
+A read is aborted when the node's guard interrupts it, or when a field's policies exhaust their total budget (`budget.py`). It
+then fails in the same way, but the result is never cached (`cluster.documents.quarantine`).
 
-Invariant: unless a read is aborted, what a viewer is sent is a function of the state, the viewer and the arguments. A policy
-that fails hides. No read can change the state or the outcome of a command.
+Invariant: unless a read is aborted, the data sent to a viewer is a function of the state, the viewer and the arguments. A
+policy that fails denies access. No read can change the state or the outcome of a command.
 """
 
 from __future__ import annotations
@@ -47,17 +47,17 @@ if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
 
 POLICY_RESULTS_MAX: Final = 65_536
-"""Results of gates and policies that are remembered for one document."""
+"""The maximum number of cached gate and policy results per document."""
 SHARED_VIEWS_MAX: Final = 256
-"""Results of views that all viewers share, kept for one document: one for each set of arguments."""
+"""The maximum number of cached shared views per document. Each set of arguments counts separately."""
 FAILURES_MAX: Final = 64
-"""Failures that wait for `read_failures`."""
+"""The maximum number of failures queued for `read_failures`."""
 ERRORS_MEMBER: Final = "-errors"
-"""The member of a view that lists the views that failed. Not a legal name of a field."""
+"""The member of a view that lists the failed view functions. It is not a valid field name."""
 
 
 class ReadTrackingRoot:
-    """Stands between author code and the fields, and records which fields it reads."""
+    """A proxy for a document's state that records which fields document code reads."""
 
     __slots__ = ("_root", "fields")
 
@@ -76,15 +76,17 @@ class ReadTrackingRoot:
 
 
 class Evaluator:
-    """The read side of one document.
+    """The read path of one document: runs its gate, policies and view functions, and caches their results.
 
-    document: the object that author code knows as `self`.
+    document: the object that document code sees as `self`.
     computed: whether the view has members other than public fields.
-    per_viewer: whether each viewer has a view of its own.
-    policies: if not: the policies whose results divide viewers into classes.
-    revision: rises with every change of the state. rights_revision: rises when a gate or policy may give another result.
-    failures: failed reads that operators should know about, oldest first. steps: what code has used since somebody last took
-    that number. aborts: rises whenever a read is aborted.
+    per_viewer: whether each viewer has a separate view.
+    policies: otherwise, the policies whose results partition viewers into visibility classes.
+    revision: incremented on every state change.
+    rights_revision: incremented when the result of a gate or policy may have changed.
+    failures: failed reads to report to operators, oldest first.
+    steps: the steps used since the caller last reset this counter.
+    aborts: incremented whenever a read is aborted.
     """
 
     __slots__ = (
@@ -139,7 +141,7 @@ class Evaluator:
         self._shared: dict[tuple[str, bytes], ViewPart] = {}
         self._policy_results: dict[tuple[Policy, Principal], tuple[bool, Reads]] = {}
         self._policy_reads: dict[Policy, Reads] = {}
-        """The fields that each gate or policy has read for anybody, also where the result is forgotten."""
+        """The fields that each gate or policy has read for any viewer, including for results that are no longer cached."""
         self._remembered: dict[str, tuple[Any, Reads]] = {}
         self._last_texts: dict[str, str] = {}
         self.computed = bool(self._sources)
@@ -149,19 +151,19 @@ class Evaluator:
         self.steps = 0
         self.aborts = 0
         self._member = ""
-        """The member of the view that is being made."""
+        """The member of the view that is being computed."""
         self._budget: FieldBudget | None = None
-        """For the policies of the records in that member; None until one runs."""
+        """The budget for the record policies in that member. None until the first one runs."""
         self.revision = 0
         self.rights_revision = 0
         self._viewers: Viewers | None = None
         self._interval: Interval | None = None
         self._written_at: dict[str, int] | None = None
-        """The revision of the last write to each field, from the first `mark` on."""
+        """The revision of the last write to each field. Tracking starts at the first `mark`."""
 
     @property
     def viewers(self) -> Viewers:
-        """What they may see of tables whose rows have a policy."""
+        """The cache of visible rows for tables with a row policy."""
         if self._viewers is None:
             self._viewers = Viewers()
         return self._viewers
@@ -172,7 +174,7 @@ class Evaluator:
         return self._declaration.gate or anyone
 
     def mark(self) -> int:
-        """The present revision, for `written_since`."""
+        """Return the current revision, for `written_since`."""
         if self._written_at is None:
             self._written_at = {}
         return self.revision
@@ -183,7 +185,7 @@ class Evaluator:
         return frozenset([name for name, written in self._written_at.items() if written > revision])
 
     def invalidate(self, changes: Changes) -> None:
-        """Forget the results that depend on what was written. Call it after every commit, whatever the class declares."""
+        """Drop the cached results that depend on the written fields. Must be called after every commit, for every class."""
         self.revision += 1
         self._interval = None
         if self._viewers is not None:
@@ -208,24 +210,24 @@ class Evaluator:
                 del remembered[what]
 
     def visibility_class(self, who: Principal) -> Principal | tuple[bool, ...] | None:
-        """Viewers of one class see the same now."""
+        """Return a key that is equal for viewers who currently have the same view."""
         if self.per_viewer:
             return who
         if self.policies:
             aborts = self.aborts
             verdicts = tuple([self.allows(policy, who) for policy in self.policies])
-            # An aborted policy may admit this viewer a moment later, when the view is made. No other viewer may share that.
+            # An aborted policy may admit this viewer when the view is computed a moment later, so the view must not be shared.
             return verdicts if self.aborts == aborts else who
         return None
 
-    # Whole views
+    # Full views
 
     def parts(self, who: Principal, arguments: Arguments) -> dict[str, Part]:
-        """Every computed member, as `who` sees it now."""
+        """Compute all computed members of the view for `who`."""
         return {source.name: self._make(source, who, arguments) for source in self._sources}
 
     def part(self, name: str, who: Principal, arguments: Arguments) -> Part:
-        """One computed member, as `who` sees it now."""
+        """Compute one member of the view for `who`."""
         return self._make(next(source for source in self._sources if source.name == name), who, arguments)
 
     def _make(self, source: Source, who: Principal, arguments: Arguments) -> Part:
@@ -249,27 +251,27 @@ class Evaluator:
         return AbortedPart(self._member, arguments, self.record_failure(f"field {self._member}", aborted))
 
     def full_view(self, parts: dict[str, Part]) -> dict[str, Any]:
-        """A whole view: public fields that are set, computed members that are shown, and the ids of views that failed."""
+        """Assemble a view from the public fields that are set, the visible computed members, and the ids of failed views."""
         view = {name: self._root.to_json(name) for name in self.public_names()}
         for name, part in parts.items():
             view |= members(name, part.value(self))
         return view | errors(parts)
 
     def view(self, who: Principal, arguments: bytes) -> Redacted:
-        """The whole view of `who`, encoded. Raises InvalidArguments."""
+        """Return the full, encoded view of `who`. Raises InvalidArguments."""
         return Redacted(canonical_json.encode(self.full_view(self.parts(who, self.arguments(arguments)))))
 
     def interval(self, changes: list[Changes]) -> Interval:
-        """What these changes wrote, which led to the present state. Viewers that come from the same position share it."""
+        """Return the Interval of these changes, which must end at the current state. Viewers at the same position share it."""
         interval = self._interval
         if interval is None or not interval.is_of(changes):
             interval = Interval(self._root, changes)
-            if self.computed or self.gate is not anyone:  # a document with neither saves the memory
+            if self.computed or self.gate is not anyone:  # otherwise caching is not worth the memory
                 self._interval = interval
         return interval
 
     def was_admitted(self, interval: Interval, policy: Policy | None = None) -> bool:
-        """Whether the gate and a policy have admitted, at every position in between, all whom they admit at both ends."""
+        """Whether a viewer that the gate and `policy` admit at both ends of the interval was also admitted throughout it."""
         if len(interval.changes) <= 1:
             return True
         return not (self.may_differ(self.gate, interval.fields) or self.may_differ(policy, interval.fields))
@@ -279,19 +281,19 @@ class Evaluator:
         return [name for name in self._public if self._root.is_set(name)]
 
     def public_patch(self, interval: Interval) -> Patch:
-        """What changed in public fields."""
+        """Return the patch for the public fields."""
         admitted, written = self.was_admitted(interval), interval.fields
         return [operation for name in self._public if name in written for operation in interval.patch(name, edits=admitted)]
 
     def patch_since(self, changes: list[Changes]) -> Redacted | None:
-        """A patch from the changes alone. None when the view has computed members."""
+        """Build a patch from the changes alone. Returns None if the view has computed members."""
         return None if self.computed else Redacted(encode(self.public_patch(self.interval(changes))))
 
     def arguments(self, raw: bytes) -> Arguments:
-        """Checked arguments. Raises InvalidArguments."""
+        """Validate view arguments. Raises InvalidArguments."""
         return check_arguments(self._declaration, raw)
 
-    # The state, for parts
+    # State access for parts
 
     def is_set(self, name: str) -> bool:
         """Whether a field has a value."""
@@ -306,17 +308,17 @@ class Evaluator:
         return self._root.raw(name)
 
     def rows(self, name: str) -> Rows:
-        """The rows of a table by name, in its order. The caller must not change them."""
+        """The rows of a table by name, in table order. The caller must not modify them."""
         rows: Rows = self._root.raw(name)._items
         return rows
 
     def order(self, name: str) -> dict[Any, int]:
-        """A number for each row of a table. The numbers rise in the order of the table."""
+        """A sequence number for each row of a table, increasing in table order."""
         order: dict[Any, int] = self._root.raw(name)._sequences()
         return order
 
     def shared_view(self, source: ViewSource, arguments: Arguments, make: Callable[[], ViewPart]) -> ViewPart:
-        """The result of a view that all viewers share, computed once for equal arguments."""
+        """Return the result of a viewer-independent view function, computed once per set of arguments."""
         given = arguments.of(source.name)
         key = (source.name, canonical_json.encode(given) if given else b"")
         part = self._shared.get(key)
@@ -330,15 +332,15 @@ class Evaluator:
             self._shared[key] = part
         return part
 
-    # Author code
+    # Running document code
 
     def resolved(self, policy: Policy) -> Policy:
-        """What decides where a handler names a policy by its class, as in `to=Room.may_hear`."""
+        """Resolve a policy that a handler names through a class, as in `to=Room.may_hear`, to the function to run."""
         cls = self._declaration.cls
         return resolve_policy(cls, policy, self._declaration.semantics, None if policy is anyone else cls).policy
 
     def allows(self, policy: Policy, who: Principal) -> bool:
-        """Whether a gate or a policy admits a viewer. An error counts as a refusal."""
+        """Whether a gate or policy admits a viewer. An error counts as a denial."""
         if policy is anyone:
             return True
         key = (policy, who)
@@ -355,22 +357,23 @@ class Evaluator:
         return result[0]
 
     def may_differ(self, policy: Policy | None, written: Reads) -> bool:
-        """Whether a policy may give another result for anybody after these fields were written. One viewer's reads do not tell
-        that: viewers share what they see, and the policy may have read other fields for each of them.
+        """Whether writing these fields may have changed a policy's result for any viewer.
+
+        One viewer's read set is not enough: viewers share views, and the policy may read different fields for each of them.
         """
         return policy is not None and not self._policy_reads.get(policy, frozenset()).isdisjoint(written)
 
     def budget(self, name: str, who: Principal) -> FieldBudget:
-        """A new budget for the policies that decide what a viewer sees of a field. Raises ReadAborted."""
+        """Create the budget for one viewer's pass over a field. Raises ReadAborted."""
         return FieldBudget((self._declaration.cls.__module__, self._identity, f"field {name} for {who}"))
 
     def evaluate_row_policy(self, policy: Policy, row: Record, who: Principal, budget: FieldBudget) -> tuple[bool, Reads]:
-        """Whether a policy admits a viewer to a row, and which fields it read. Raises ReadAborted."""
+        """Return whether a policy lets a viewer see a row, and the fields that it read. Raises ReadAborted."""
         document, journal = self.document, self._journal
         return self._verdict(policy, lambda: verdict_of(policy(document, hand_out(row, journal.handles()), who)), budget)
 
     def admits_event(self, policy: Policy, event: Record, who: Principal) -> bool:
-        """Whether a policy admits a viewer to an event. All events of one state share the viewer's budget."""
+        """Whether a policy lets a viewer see an event. All events of one revision share the viewer's budget."""
         member = f"events {self.revision} {who}"
         try:
             if self._budget is None or self._member != member:
@@ -398,17 +401,17 @@ class Evaluator:
         return said, reads
 
     def seen_rows(self, source: TableSource, who: Principal) -> SeenRows:
-        """Which rows of a table a viewer may see now. Raises ReadAborted."""
+        """Return the rows of a table that a viewer may currently see. Raises ReadAborted."""
         seen = self.viewers.rows_of(source, who)
         seen.follow(self)
         if source.window is None and not seen.was_costly:
-            self.viewers.release(source, who)  # most tables are small, and their readers must cost no memory
+            self.viewers.release(source, who)  # most tables are small, so caching is not worth the memory
         else:
             self.viewers.keep(source, who, seen)
         return seen
 
     def prepare(self, who: Principal) -> bool:
-        """Do a part of what the next view of this viewer takes. Returns whether the rest takes little time."""
+        """Do one slice of the work for this viewer's next view. Returns whether the rest can be done without slicing."""
         for source in self._sources:
             if isinstance(source, TableSource) and source.asks_rows(self, who):
                 seen = self.viewers.rows_of(source, who)
@@ -419,7 +422,7 @@ class Evaluator:
         return True
 
     def redact_value(self, redactor: Redactor, value: Any, who: Principal) -> Any:
-        """A value in the member that is being made, as `who` sees it. Raises ReadAborted."""
+        """Redact a value in the member that is being computed, for `who`. Raises ReadAborted."""
         journal = self._journal
 
         def allows(policy: Policy, record: Record) -> bool:
@@ -431,8 +434,9 @@ class Evaluator:
 
     @staticmethod
     def redact_result(redactor: Redactor, value: Any, who: Principal | None) -> Any:
-        """A value that author code returned, as `who` sees it. Policies use the budget of that code. None: no policy
-        admits.
+        """Redact a value that document code returned, charging the policies to that code's budget.
+
+        If `who` is None, every policy denies access.
         """
 
         def allows(policy: Policy, record: Record) -> bool:
@@ -448,8 +452,10 @@ class Evaluator:
     def evaluate(
         self, what: str, action: Callable[[], Any], otherwise: Any, steps: int = 0, function: Callable[..., Any] | None = None
     ) -> tuple[Any, Reads, str]:
-        """Run author code that may only read. Returns its result (`otherwise` if it failed), the fields that it read, and
-        an error id if it failed. Raises ApplyHalted for errors that are not the author's. function: see `record_failure`.
+        """Run read-only document code and record any failure.
+
+        Returns its result (`otherwise` if it failed), the fields that it read, and an error id if it failed. Raises ApplyHalted
+        for errors that the code did not cause. function: see `record_failure`.
         """
         result, reads, error = self.attempt(what, action, steps)
         return (result, reads, "") if error is None else (otherwise, reads, self.record_failure(what, error, steps, function))
@@ -457,8 +463,9 @@ class Evaluator:
     def remember(
         self, what: str, action: Callable[[], Any], otherwise: Any, steps: int, function: Callable[..., Any] | None = None
     ) -> Any:
-        """The result of author code that depends on the state alone: `otherwise` if it failed. It runs again only after a field
-        that it read was written.
+        """Return the cached result of code that depends only on the state, or `otherwise` if it failed.
+
+        The code runs again only after a field that it read is written.
         """
         known = self._remembered.get(what)
         if known is None:
@@ -469,9 +476,7 @@ class Evaluator:
         return known[0]
 
     def remember_for_command(self, what: str, action: Callable[[], Any], otherwise: Any, steps: int) -> Any:
-        """Like `remember`, for a result on which the outcome of a command depends. It ignores the quarantine, and raises
-        Runaway instead of failing.
-        """
+        """Like `remember`, for a result that affects a command's outcome. It ignores the quarantine and propagates Runaway."""
         known = self._remembered.get(what)
         if known is None:
             self._journal.end_handles()
@@ -483,8 +488,10 @@ class Evaluator:
         return known[0]
 
     def attempt(self, what: str, action: Callable[[], Any], steps: int = 0) -> tuple[Any, Reads, BaseException | None]:
-        """Run author code that may only read. Returns its result, the fields that it read, and the error that ended it, if
-        any; that may be ReadAborted. Raises ApplyHalted for errors that are not the author's.
+        """Run read-only document code without recording a failure.
+
+        Returns its result, the fields that it read, and its error, if any, which may be ReadAborted. Raises ApplyHalted for
+        errors that the code did not cause.
         """
         self._journal.end_handles()
         try:
@@ -494,11 +501,11 @@ class Evaluator:
             return None, frozenset(self._root.names()), aborted
 
     def _run_guarded(self, what: str, action: Callable[[], Any], steps: int) -> tuple[Any, Reads, BaseException | None]:
-        """`_run` under the quarantine. Raises ReadAborted instead of Runaway."""
+        """Call `_run` under the quarantine. Raises ReadAborted instead of Runaway."""
         return QUARANTINE.run((self._declaration.cls.__module__, self._identity, what), partial(self._run, action, steps))
 
     def _run(self, action: Callable[[], Any], steps: int) -> tuple[Any, Reads, BaseException | None]:
-        """Run author code under the meter, with the state read-only. Raises Runaway or another ApplyHalted."""
+        """Run document code under the meter, with the state read-only. Raises Runaway or another ApplyHalted."""
         journal, document = self._journal, self.document
         outer = document._moot_root
         recording = ReadTrackingRoot(self._root)
@@ -530,8 +537,10 @@ class Evaluator:
     def record_failure(
         self, what: str, error: BaseException, steps: int = 0, function: Callable[..., Any] | None = None
     ) -> str:
-        """Keep a failure for the operators, once for each text. Returns its id. steps: its budget, if not that of the space.
-        function: the author's, which is named if none of its lines failed, but the value that it returned.
+        """Queue a failure for operators, unless it repeats the previous one, and return its id.
+
+        steps: the budget of the failed code, if it differs from the space's.
+        function: the document function to name if the failure was caused by its return value rather than by one of its lines.
         """
         name = f"{self._identity}\0{what}".encode()
         error_id = hashlib.blake2b(name, person=b"moot.view", digest_size=8).hexdigest()
@@ -547,7 +556,7 @@ class Evaluator:
         return error_id
 
     def _traceback(self, what: str, error: BaseException, function: Callable[..., Any] | None) -> str:
-        """The traceback of an error. The author's code may make its text, so that runs as a read."""
+        """Format the traceback of an error. Formatting may call document code, so it runs as a read."""
         try:
             text, _, _ = self._run_guarded(what, partial(traceback_of, error, self._files, function), ROW_STEPS_MAX)
         except ReadAborted as aborted:
@@ -556,9 +565,9 @@ class Evaluator:
 
 
 def verdict_of(said: object) -> bool:
-    """What a gate or a policy has said. Raises TypeError for anything else than True and False, which would admit nobody."""
+    """Validate the result of a gate or policy. Raises TypeError unless it is True or False, so other values deny access."""
     if said is not True and said is not False:
-        raise TypeError(f"a policy returns True or False, not {type(said).__name__}")
+        raise TypeError(f"a policy must return True or False, not {type(said).__name__}")
     return said
 
 
@@ -567,6 +576,6 @@ def _named(kind: str, policy: Policy) -> str:
 
 
 def errors(parts: dict[str, Part]) -> dict[str, Any]:
-    """The member of a view that lists the parts that failed; empty when none did."""
+    """Build the view member that lists the failed parts. Empty if none failed."""
     failed = {name: part.failed for name, part in parts.items() if part.failed}
     return {ERRORS_MEMBER: failed} if failed else {}

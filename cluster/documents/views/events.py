@@ -1,4 +1,4 @@
-"""Encodes an event for viewers, who all get the same bytes."""
+"""Encodes an event for delivery. All viewers receive the same bytes."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ _REDACTORS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDicti
 
 
 def encode_event(event: Event) -> tuple[Redacted, int]:
-    """An event without its hidden fields, which only a manifest or older code can declare, and its size with them. The
-    command pays for the latter, as it did in earlier releases.
+    """Return an event encoded without its hidden fields, and its size including them.
+
+    Only a manifest or an older format can declare hidden event fields. The command is charged for the full size, as in earlier
+    releases.
     """
     kind = record_type_of(type(event))
     if kind not in _REDACTORS:

@@ -1,7 +1,7 @@
-"""What a document shows to other documents, and gives to aggregates: the values of its `@read.export` functions.
+"""Evaluates a document's `@read.export` functions for other documents and for aggregates.
 
-An export is code for code, so nothing is hidden inside of its records. Its `to=` policy alone says who gets it, or else the
-owners of the spaces. The gate is written for people, and is not asked.
+Exports are consumed by code, so fields inside their records are not redacted. Access is controlled only by the export's `to=`
+policy or, without one, by the ownership of the spaces. The gate applies to users and is not checked.
 """
 
 from __future__ import annotations
@@ -19,22 +19,23 @@ if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator
 
 EXPORT_BYTES_MAX: Final = 64 * 1024
-"""Size of an exported value as JSON."""
+"""The maximum size of an exported value, as JSON."""
 EXPORT_STEPS_MAX: Final = 50_000
 COUNTED_BYTES_MAX: Final = 4096
-"""The same of a value that aggregates add up."""
+"""The maximum size of an exported value that aggregates use."""
 
 
 def exported(evaluator: Evaluator, export: Export, who: Principal, *, related: bool) -> bytes | None:
-    """What `who` may have of an export, as canonical JSON. None if it may not, or if the author's code fails."""
+    """Return an export as canonical JSON, or None if `who` may not read it or the export function fails."""
     if not (related if export.to is None else evaluator.allows(export.to, who)):
         return None
     return _value_of(evaluator, export)
 
 
 def shown(evaluator: Evaluator, exports: tuple[Export, ...]) -> bytes:
-    """What a document gives to aggregates: exported values by name, as JSON. One that fails or is too large is missing, which
-    operators are told.
+    """Return a document's input to aggregates: its exported values by name, as JSON.
+
+    An export that fails or is too large is omitted and reported to operators.
     """
     fitting = {}
     for export in exports:
@@ -43,8 +44,8 @@ def shown(evaluator: Evaluator, exports: tuple[Export, ...]) -> bytes:
             continue
         if len(value) <= COUNTED_BYTES_MAX:
             fitting[export.name] = Raw(value)
-        else:  # without its size, which changes with the document: each text is told once
-            why = ValueError(f"an export that aggregates use has at most {COUNTED_BYTES_MAX} bytes, and this one has more")
+        else:  # omit the varying size from the message, so that repeats are deduplicated
+            why = ValueError(f"an export that aggregates use must be at most {COUNTED_BYTES_MAX} bytes")
             evaluator.record_failure(f"export {export.name}", why, function=export.function)
     return canonical_json.encode(fitting)
 
@@ -55,7 +56,7 @@ def _value_of(evaluator: Evaluator, export: Export) -> bytes | None:
         charge_traversal(result)
         value = canonical_json.encode(export.type.to_json(export.type.admit(result)))
         if len(value) > EXPORT_BYTES_MAX:
-            raise ValueError(f"an export has at most {EXPORT_BYTES_MAX} bytes, this one has {len(value)}")
+            raise ValueError(f"an export must be at most {EXPORT_BYTES_MAX} bytes, not {len(value)}")
         return value
 
     value: bytes | None = evaluator.remember(f"export {export.name}", make, None, EXPORT_STEPS_MAX, export.function)

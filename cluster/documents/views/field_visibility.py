@@ -1,6 +1,6 @@
-"""Fields that not every viewer may see: those behind a policy, and those whose records hide something inside.
+"""Fields with restricted visibility: those protected by a policy, and those that contain records with hidden fields.
 
-Whatever a viewer may not see is left out here, before a view or a patch is encoded.
+Hidden data is removed here, before a view or patch is encoded.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class FieldSource:
-    """A field behind a policy, or of a type that hides something inside."""
+    """The `Source` that computes the visible form of a field that has a policy or contains hidden record fields."""
 
     __slots__ = ("name", "per_viewer", "policies", "policy", "redactor")
 
@@ -44,7 +44,7 @@ class FieldSource:
 
 
 class FieldPart:
-    """A field as it is seen."""
+    """The current value of a restricted field, as one viewer or class of viewers sees it."""
 
     __slots__ = ("_kept", "_shown", "_source")
 

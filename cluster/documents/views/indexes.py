@@ -1,10 +1,11 @@
-"""Lists documents in the order of some of their fields, one page at a time.
+"""Ordered, paginated indexes over the documents of a space.
 
-Each shard's leader has an `Index` of its own documents, and answers with one page of it. Whoever asks merges these into a
-`MergedPage`.
+Each shard leader maintains an `Index` of its own documents and serves one page of it per query. The querying node merges these
+pages into a `MergedPage`.
 
-Invariant: a page begins behind the last row of the one before, also if that document has moved or is gone. So a document that
-keeps its place is in exactly one page, whatever happens to others and to the shards.
+Invariant: a page starts after the last row of the previous page, even if that document has since moved or been deleted. A
+document whose sort key does not change therefore appears in exactly one page, regardless of changes to other documents or to
+the shards.
 """
 
 from __future__ import annotations
@@ -27,31 +28,33 @@ from cluster.empty import NO_ITEMS
 from cluster.errors import InvalidName, InvalidRequest, TooLarge
 
 INDEX_BYTES_MAX = 256 * 1024 * 1024
-"""The rows of one index that a leader keeps for one shard: those of some 700,000 small documents."""
+"""The maximum size of one index on one shard's leader, enough for about 700,000 small documents."""
 ROW_BYTES: Final = 256
-"""What a row takes beside the exported value."""
+"""The overhead of a row, in addition to its exported value."""
 PAGE_BYTES_MAX = 256 * 1024
-"""A page with more than this ends before its limit. All nodes must have the same bound: see `MergedPage.absorb`."""
+"""A page ends early once it exceeds this size. All nodes must use the same value: see `MergedPage.add`."""
 PAGE_SIZE_DEFAULT: Final = 100
 PAGE_SIZE_MAX: Final = 1000
 QUESTION_BYTES_MAX: Final = 16 * 1024
 
 Row = tuple[Any, ...]
-"""The values of the fields, the document's key, and what is shown of its export, as JSON. If everybody finds only their own
-documents, the person is in front.
+"""An index row: the indexed field values, the document's key, and the visible part of its export as JSON. In an index in which
+users find only their own documents, the principal comes first.
 """
 Show = Callable[[Any], Any]
-"""What people may see of an exported value in JSON form."""
+"""A function that removes the hidden fields from an exported value in JSON form."""
 _UNFIT: Final = (TypeError, ValueError, InvalidName, msgspec.DecodeError, RecursionError)
-"""What types raise for values of others, and the decoder for what is no JSON or nested too deeply."""
+"""The errors raised for a value of the wrong type, and for JSON that is invalid or nested too deeply."""
 _KEY: Final = StrType("str")
 
 
 class Question(Struct, omit_defaults=True, forbid_unknown_fields=True):
-    """Which rows of an index somebody wants. Values are in JSON form, or the text of that, as URLs have it.
+    """A query for one page of an index. Values are JSON values, or JSON strings that encode them, as in URLs.
 
-    where: values of its first fields. start, stop: bounds of the next one; what is equal to `stop` is left out. reverse: the
-    last ones first. after: `next` of the page before.
+    where: the required values of the leading fields.
+    start, stop: the inclusive lower bound and exclusive upper bound of the next field.
+    reverse: whether to sort in descending order.
+    after: the `next` token of the previous page.
     """
 
     where: dict[str, Any] = {}
@@ -63,7 +66,7 @@ class Question(Struct, omit_defaults=True, forbid_unknown_fields=True):
 
 
 def spelled(asked: bytes) -> bytes:
-    """The same question for a page, spelled as all that are equal to it. What is none stays as it is."""
+    """Normalize a page query, so that equal queries have equal bytes. An invalid query is returned unchanged."""
     try:
         return msgspec.json.encode(_decode_question(asked), order="sorted")
     except _UNFIT:
@@ -71,12 +74,12 @@ def spelled(asked: bytes) -> bytes:
 
 
 def whole(value: Any) -> Any:
-    """A `Show` for values that hide nothing."""
+    """A `Show` for values without hidden fields."""
     return value
 
 
 class _Last:
-    """Is behind every value."""
+    """A sentinel that sorts after every value."""
 
     __slots__ = ()
 
@@ -91,8 +94,10 @@ _LAST: Final = _Last()
 
 
 class Range(NamedTuple):
-    """The rows from `low` on and before `high`. first: the values that all of them begin with. mark: is in the tokens of this
-    question.
+    """The key range of an index query, from `low` (inclusive) to `high` (exclusive).
+
+    first: the key prefix that all rows in the range share.
+    mark: a hash of the query, which is embedded in its page tokens.
     """
 
     first: Row
@@ -104,8 +109,9 @@ class Range(NamedTuple):
 
 
 class Reach(NamedTuple):
-    """Where a row may come or go so that a page becomes another one: from `low` on and before `high`. first: the values that
-    all these rows begin with.
+    """The key range of an index in which inserting or removing a row can change a page, from `low` up to but excluding `high`.
+
+    first: the key prefix that all rows in the range share.
     """
 
     first: Row
@@ -114,14 +120,15 @@ class Reach(NamedTuple):
 
 
 EVERYWHERE: Final = Reach((), (), (_LAST,))
-"""The reach of an answer that depends on all documents."""
+"""The reach of a result that depends on all documents."""
 
 
 class Order:
-    """What an index is ordered by.
+    """The definition of an index: its sort fields, and the encoding of its rows and page tokens.
 
-    name: as it is asked for, `Market.listed`. fields: their types by name. people: names the field with those who find a
-    document; empty if everybody does.
+    name: the name by which it is queried, such as `Market.listed`.
+    fields: the types of the sort fields, by name.
+    people: the field that lists the principals who can find a document, or empty if all can.
     """
 
     __slots__ = ("_decimals", "_kinds", "_show", "fields", "name", "people")
@@ -135,11 +142,11 @@ class Order:
         self._decimals = [place for place, kind in enumerate(self._kinds) if isinstance(kind, DecimalType)]
 
     def shown(self, value: Any) -> bytes:
-        """What people may see of an exported value, as JSON."""
+        """Encode an exported value as JSON, without its hidden fields."""
         return canonical_json.encode(self._show(value))
 
     def rows(self, key: str, value: Any, fields: Mapping[str, Any], shown: bytes) -> Iterator[Row]:
-        """The rows of a document. value: what it exports, in JSON form. fields: values of its fields. shown: see `shown`."""
+        """Yield a document's rows. value: its export in JSON form. fields: the field values. shown: the result of `shown`."""
         given = [fields[name] for name in self.fields]
         if any(each is None for each in given):
             return
@@ -152,12 +159,12 @@ class Order:
             yield (who, *row)
 
     def part(self, rows: list[Row], more: bool) -> bytes:
-        """What `merged` takes. more: whether there are others behind them."""
+        """Encode one shard's page for `merged`. more: whether further rows follow."""
         own = 1 if self.people else 0
         return canonical_json.encode([more, [row[own:-1] for row in rows], [Raw(row[-1]) for row in rows]])
 
     def merged(self, part: bytes) -> tuple[list[Row], bool]:
-        """The rows of another shard, without the person, and whether there are others behind them."""
+        """Decode one shard's page into its rows, without the principal, and whether further rows follow."""
         more, places, values = _decode_part(part)
         for place in places if self._decimals else ():
             for at in self._decimals:
@@ -165,15 +172,15 @@ class Order:
         return [(*place, bytes(value)) for place, value in zip(places, values, strict=True)], more
 
     def range(self, asked: bytes, who: str = "") -> Range:
-        """The rows that somebody wants. asked: a Question as JSON. Raises InvalidRequest or TooLarge."""
+        """Convert a query to a key range. asked: a Question as JSON. Raises InvalidRequest or TooLarge."""
         if len(asked) > QUESTION_BYTES_MAX:
-            raise TooLarge(f"a question for a page has at most {QUESTION_BYTES_MAX} bytes", limit="question_bytes_max")
+            raise TooLarge(f"an index query must be at most {QUESTION_BYTES_MAX} bytes", limit="question_bytes_max")
         try:
             question = _decode_question(asked)
         except _UNFIT as error:
-            raise InvalidRequest(f"this is no question for a page: {error}") from None
+            raise InvalidRequest(f"invalid index query: {error}") from None
         if not 1 <= question.limit <= PAGE_SIZE_MAX:
-            raise InvalidRequest(f"a page has 1 to {PAGE_SIZE_MAX} documents, not {question.limit}")
+            raise InvalidRequest(f"the page limit must be 1 to {PAGE_SIZE_MAX} documents, not {question.limit}")
         fixed = self._fixed(question.where)
         names = [*self.fields, "key"]
         start, stop = (
@@ -191,28 +198,30 @@ class Order:
         return Range(first, low, high, question.limit, question.reverse, mark)
 
     def _fixed(self, where: dict[str, Any]) -> Row:
-        """The values of the first fields. Raises InvalidRequest for those of others."""
+        """Convert `where` to a key prefix. Raises InvalidRequest unless it names exactly the leading fields."""
         first = list(self.fields)[: len(where)]
         for name in where:
             if name not in first:
                 missing = ", ".join(each for each in first if each not in where)
-                why = f"give {missing} to give {name}" if name in self.fields else f"not by {name[:64]!r}"
+                why = (
+                    f"filtering by {name} also requires {missing}" if name in self.fields else f"cannot filter by {name[:64]!r}"
+                )
                 raise InvalidRequest(f"{self.name} is ordered by {', '.join((*self.fields, 'key'))}: {why}")
         return tuple([self._value(name, self.fields[name], where[name]) for name in first])
 
     def _value(self, name: str, kind: StateType, given: Any) -> Any:
-        """A value of a question as rows have it. Raises InvalidRequest."""
+        """Convert a query value to its form in rows. Raises InvalidRequest."""
         try:
             return _comparable(kind, _read(kind, given))
         except _UNFIT as error:
             raise InvalidRequest(f"{self.name}: {name}: {error}") from None
 
     def token(self, row: Row, mark: str) -> str:
-        """Says where the page behind this row begins."""
+        """Return the token for the page that starts after this row."""
         return base64.urlsafe_b64encode(canonical_json.encode([mark, *row[:-1]])).decode().rstrip("=")
 
     def _last_row(self, token: str, mark: str) -> Row:
-        """Where the page before has ended. Raises InvalidRequest."""
+        """Decode a page token to the key of the previous page's last row. Raises InvalidRequest."""
         try:
             given, *values = canonical_json.decode(base64.urlsafe_b64decode(f"{token}=="))
             if given == mark:
@@ -221,11 +230,11 @@ class Order:
                 )
         except _UNFIT:
             pass
-        raise InvalidRequest(f"{self.name}: `after` is of another question: only `limit` may change from page to page")
+        raise InvalidRequest(f"{self.name}: `after` is not a token for this query: only `limit` may change between pages")
 
 
 def _comparable(kind: StateType, value: Any) -> Any:
-    """A value in a form that has an order, takes little memory, and is the same after it was sent as JSON, but for decimals."""
+    """Convert a value to a compact, sortable form that survives a JSON round trip, except for decimals."""
     return value if isinstance(kind, DecimalType) else kind.to_plain(value)
 
 
@@ -243,7 +252,10 @@ def _read(kind: StateType, given: Any) -> Any:
 
 
 class Index:
-    """The rows of some documents. If they take too much memory there are none, until the documents are counted again."""
+    """The sorted in-memory rows of one index for the documents of one shard.
+
+    If it exceeds INDEX_BYTES_MAX, it drops all rows and is unavailable until it is rebuilt.
+    """
 
     __slots__ = ("_bytes", "_order", "_rows")
 
@@ -262,7 +274,7 @@ class Index:
         return list(self._order.rows(key, value, fields, shown))
 
     def replace(self, gone: list[Row], come: list[Row]) -> list[Row]:
-        """A document has other rows than before. Returns all that have come or gone."""
+        """Replace a document's rows. Returns the rows that were removed or added."""
         if gone == come:
             return NO_ITEMS
         for row in gone:
@@ -278,15 +290,14 @@ class Index:
         return gone + come
 
     def page(self, asked: bytes, who: str) -> bytes:
-        """What `MergedPage.read` takes: whether there are others behind them, and the first rows that are asked for. Raises
-        InvalidRequest or TooLarge.
-        """
+        """Return one page, encoded for `MergedPage.read`. Raises InvalidRequest or TooLarge."""
         rows, behind = self._page(self._order.range(asked, who))
         return self._order.part(rows, behind is not None)
 
     def reach(self, asked: bytes, who: str) -> Reach:
-        """Where rows decide what `page` returns. The first one behind the page does too: if it goes, there may be no next page.
-        Raises what `page` raises.
+        """Return the key range on which the result of `page` depends. Raises the same errors as `page`.
+
+        It includes the first row after the page, because removing that row may remove the next page.
         """
         wanted = self._order.range(asked, who)
         _, behind = self._page(wanted)
@@ -299,15 +310,15 @@ class Index:
     def _page(self, wanted: Range) -> tuple[list[Row], Row | None]:
         if self._rows is None:
             raise TooLarge(
-                f"the rows of {self._order.name} in one shard do not fit into {INDEX_BYTES_MAX >> 20} MiB: split the shard, or "
-                "export None for documents that nobody looks for",
+                f"the rows of {self._order.name} in one shard exceed {INDEX_BYTES_MAX >> 20} MiB: split the shard, or "
+                "export None for documents that need not be indexed",
                 limit="index_bytes_max",
             )
         return _first(self._rows.irange(wanted.low, wanted.high, (True, False), wanted.reverse), wanted.limit)
 
 
 class MergedPage:
-    """See runtime.MergedPage."""
+    """One page of an index, merged from the pages of all shards. Implements `runtime.MergedPage`."""
 
     __slots__ = ("_more", "_order", "_rows", "_wanted", "personal")
 
@@ -327,8 +338,10 @@ class MergedPage:
         return self._order.merged(part)
 
     def add(self, part: tuple[list[Row], bool]) -> None:
-        """See runtime.Followed. A shard that has more has sent all that fits into a page. So this page ends no later than that
-        part, and nothing is missing.
+        """See runtime.Followed.
+
+        A shard with more rows has sent a full page. The merged page therefore ends no later than that shard's, and skips no
+        rows.
         """
         rows, more = part
         self._rows, behind = _first(sorted(self._rows + rows, reverse=self._wanted.reverse), self._wanted.limit)
@@ -343,7 +356,7 @@ class MergedPage:
         return self._order.token(self._rows[-1], self._wanted.mark) if self._more else ""
 
     def changes(self, before: MergedPage) -> list[dict[str, Any]]:
-        """See runtime.Followed. Rows that keep their place keep their order, so none is moved."""
+        """See runtime.Followed. Rows with unchanged keys keep their relative order, so the patch needs no moves."""
         old, new = {row[:-1]: row[-1] for row in before._rows}, {row[:-1] for row in self._rows}
         patch: list[dict[str, Any]] = [
             {"op": "remove", "path": f"/rows/{at}"}
@@ -366,7 +379,7 @@ def _found(row: Row) -> dict[str, Any]:
 
 
 def _first(rows: Iterable[Row], limit: int) -> tuple[list[Row], Row | None]:
-    """The rows that fit into one page, and the first one behind them."""
+    """Return the rows that fit in one page, and the first row after them."""
     page: list[Row] = []
     size = 0
     for row in rows:

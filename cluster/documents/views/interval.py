@@ -1,4 +1,4 @@
-"""`Interval`: the commands between the position of a viewer and the present one."""
+"""`Interval`: the commands between a viewer's position and the current one."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cluster.documents.state.trace import Trace, trace_of
 
 
 class Interval:
-    """What some commands wrote. It is valid until the next command, and computes each trace and patch once.
+    """The writes of a sequence of commands, with cached traces and patches. It is valid until the next command.
 
     fields: the names of the fields that were written.
     """
@@ -23,7 +23,7 @@ class Interval:
         self._patches: dict[tuple[str, bool], Patch] = {}
 
     def is_of(self, changes: list[Changes]) -> bool:
-        """Whether these consecutive changes are those of this interval."""
+        """Whether this interval covers exactly these consecutive changes."""
         return len(changes) == len(self.changes) and changes[-1:] == self.changes[-1:]
 
     def trace(self, name: str) -> Trace:
@@ -33,7 +33,7 @@ class Interval:
         return self._traces[name]
 
     def patch(self, name: str, *, edits: bool) -> Patch:
-        """The patch for a viewer who sees all of a field at both ends. It is shared. edits: see `Trace.patch`."""
+        """Return the shared patch for viewers who see the whole field at both ends. edits: see `Trace.patch`."""
         if (name, edits) not in self._patches:
             root = self._root
             self._patches[name, edits] = self.trace(name).patch((name,), root.type_of(name), root.raw(name), edits=edits)

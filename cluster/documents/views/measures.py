@@ -1,11 +1,11 @@
-"""Adds up what documents export, and takes it back when they change.
+"""Incrementally aggregates the exports of documents, retracting old values when they change.
 
-An aggregate has one object of this file for each of its measures. Each shard's leader has them over its own documents, and
-whoever asks merges their parts.
+An aggregate has one Measure object for each of its measures. Each shard leader maintains them for its own documents, and the
+querying node merges the partial results.
 
-Invariant: what is added and taken back leaves no trace, so a result depends only on the documents that are counted now. Numbers
-are added exactly. That is why there are no sums of floats: their last digits depend on the order. Only a Group that had too
-many groups has no result until all documents are counted again.
+Invariant: retracting a value exactly reverses adding it, so a result depends only on the documents that are currently included.
+Arithmetic is exact; floats cannot be summed, because their rounding depends on the order. The only exception is a Group that
+has exceeded GROUPS_MAX, which has no result until it is rebuilt.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import InvalidName
 
 GROUPS_MAX: Final = 4096
-"""Groups of one measure."""
+"""The maximum number of groups in one measure."""
 KEPT = 1024
-"""Of very many documents so many of the best are kept, so that the next one is there when one of them leaves."""
+"""The number of entries that a Top retains when it trims its list, so that it has replacements for entries that drop out."""
 
 _EXACT: Final = decimal.Context(prec=20_000, Emin=-20_000, Emax=20_000, traps=[decimal.Inexact])
-"""Sums of decimals that documents can hold have fewer digits."""
+"""The precision is enough for any sum of the decimals that documents can store."""
 
 Fields = Mapping[str, Any]
-"""Those fields of an exported value that measures use. "" is the whole value."""
+"""The fields of an exported value that measures use. The key "" stands for the whole value."""
 
 
 class Amount:
-    """The amount that each document adds to a sum: 1, or the whole number in a field."""
+    """The arithmetic of an integer sum over documents. Each document contributes 1, or the value of the field `by`."""
 
     __slots__ = ("_by",)
 
@@ -48,7 +48,7 @@ class Amount:
         return 0
 
     def change(self, total: Any, fields: Fields, sign: int) -> Any:
-        """A sum with one document more (sign 1) or less (-1)."""
+        """Add a document to a sum (sign 1), or remove it (sign -1)."""
         value = 1 if self._by is None else fields[self._by]
         return total if value is None else self._add(total, value, sign)
 
@@ -56,16 +56,19 @@ class Amount:
         return total + sign * value
 
     def to_json(self, total: Any) -> int | str:
-        """A sum as JavaScript can hold it."""
+        """Encode a sum, as a string if a JavaScript number cannot represent it exactly."""
         return total if abs(total) <= canonical_json.INTEGER_MAX else str(total)
 
     def absorb(self, total: Any, part: int | str) -> Any:
-        """A sum with that of other documents, in JSON form."""
+        """Add a partial sum in JSON form."""
         return total + int(part)
 
 
 class _DecimalSum:
-    """places: how many of the added numbers have so many decimal places."""
+    """An exact running sum of decimals.
+
+    places: the number of addends with each number of decimal places.
+    """
 
     __slots__ = ("number", "places")
 
@@ -75,7 +78,10 @@ class _DecimalSum:
 
 
 class DecimalAmount(Amount):
-    """The same with the decimal number in a field. As in Python, a sum has the decimal places of the number that has most."""
+    """The arithmetic of a sum over a decimal field.
+
+    As in Python, a sum has as many decimal places as its most precise addend.
+    """
 
     __slots__ = ()
 
@@ -101,18 +107,18 @@ class DecimalAmount(Amount):
 
 
 class Measure(ABC):
-    """One measure over some documents."""
+    """An incrementally maintained statistic over a set of documents, which can be merged with those of other shards."""
 
     __slots__ = ()
 
     @property
     def spent(self) -> bool:
-        """Whether so many documents have left that the others must be counted again."""
+        """Whether so many documents were removed that the measure must be rebuilt."""
         return False
 
     @abstractmethod
     def change(self, key: str, value: Any, fields: Fields, sign: int) -> None:
-        """Add a document (sign 1), or take it back (-1). value: what it exports, in JSON form."""
+        """Add a document (sign 1), or remove it (sign -1). value: its export in JSON form."""
 
     @abstractmethod
     def partial(self) -> Any:
@@ -120,7 +126,7 @@ class Measure(ABC):
 
     @abstractmethod
     def absorb(self, part: Any) -> None:
-        """Add the part of other documents."""
+        """Merge in the partial aggregate of other documents."""
 
     def result(self) -> Any:
         """The result in JSON form, None if there is none."""
@@ -128,7 +134,7 @@ class Measure(ABC):
 
 
 class Sum(Measure):
-    """A sum over all documents."""
+    """A measure that counts documents or sums one of their fields."""
 
     __slots__ = ("_amount", "_sum")
 
@@ -147,8 +153,9 @@ class Sum(Measure):
 
 
 class Group(Measure):
-    """A sum for each value of a field. With more than GROUPS_MAX of them there is no result until the documents are counted
-    again.
+    """A measure that computes a sum for each value of a field.
+
+    Beyond GROUPS_MAX groups, it has no result until it is rebuilt.
     """
 
     __slots__ = ("_amount", "_by", "_documents", "_sums")
@@ -158,7 +165,7 @@ class Group(Measure):
         self._amount = amount
         self._sums: dict[str, Any] | None = {}
         self._documents: dict[str, int] = {}
-        """How many there are in each group."""
+        """The number of documents in each group."""
 
     def change(self, key: str, value: Any, fields: Fields, sign: int) -> None:
         name = _field(value, self._by)
@@ -198,10 +205,11 @@ class Group(Measure):
 
 
 class Top(Measure):
-    """The documents with the highest values, or with the lowest. show: what people may see of an exported value.
+    """A top-N measure: the documents with the highest or lowest values of a field.
 
-    Of very many documents only the best are kept: all that are at least as good as `_floor`. The others are counted again when
-    too many of these have left.
+    To bound memory, it retains only the documents that rank at or above `_floor`. It must be rebuilt when too few of them
+    remain.
+    show: removes the hidden fields from an exported value.
     """
 
     __slots__ = ("_best", "_by", "_floor", "_kind", "_lowest", "_most", "_show", "_values")
@@ -213,7 +221,7 @@ class Top(Measure):
         self._lowest = lowest
         self._show = show
         self._best: list[tuple[Any, str]] = []
-        """The values that order them, with their keys. The lowest are first."""
+        """The (sort value, document key) pairs, in ascending order."""
         self._floor: tuple[Any, str] | None = None
         self._values: dict[str, Any] = {}
 
@@ -249,7 +257,7 @@ class Top(Measure):
 
 
 class Extreme(Top):
-    """The highest value, or the lowest."""
+    """A measure that finds the maximum or minimum of a field."""
 
     __slots__ = ()
 
@@ -261,12 +269,12 @@ class Extreme(Top):
 
 
 def _field(value: Any, name: str) -> Any:
-    """A field of an exported value in JSON form, or all of it."""
+    """One field of an exported value in JSON form, or the whole value if `name` is empty."""
     return value[name] if name else value
 
 
 class _Given(NamedTuple):
-    """What a document gives to the measures and to the indexes of an aggregate. See `Measure.change`."""
+    """One document's contribution to the measures and indexes of an aggregate. See `Measure.change`."""
 
     value: Any
     fields: Fields
@@ -274,16 +282,20 @@ class _Given(NamedTuple):
 
 
 _LEFT_OUT: Final = _Given(None, NO_ENTRIES, ())
-"""Of a document that should give something, but does not."""
+"""Marks a document whose export is missing or unreadable."""
 
 
 RECENT_MAX: Final = 256
-"""Documents of which is kept what they give. Those that have changed just now often change again."""
+"""The number of documents whose decoded contribution is cached. Recently changed documents often change again."""
 
 
 class AggregateTotal:
-    """See runtime.Total. export: the one that is added up. kinds: the types of its fields that measures use. measures, indexes:
-    by their names, all empty. show: what people may see of an exported value, if one of them shows it.
+    """The state of one aggregate over a set of documents: its measures and indexes. Implements `runtime.Total`.
+
+    export: the name of the aggregated export.
+    kinds: the types of the export's fields that measures use.
+    measures, indexes: by name, initially empty.
+    show: removes the hidden fields from an exported value.
     """
 
     __slots__ = ("_documents", "_export", "_indexes", "_kinds", "_left_out", "_measures", "_recent", "_show")
@@ -304,7 +316,7 @@ class AggregateTotal:
         self._documents = 0
         self._left_out = 0
         self._recent: dict[str, tuple[bytes, _Given | None]] = {}
-        """By key: what `replace` was told last, and what was made of that."""
+        """The last value passed to `replace` for each key, and its decoded contribution."""
 
     @property
     def spent(self) -> bool:
@@ -341,7 +353,7 @@ class AggregateTotal:
         return moved
 
     def _given(self, key: str, shown: bytes | None) -> _Given | None:
-        """What a document gives. None if it takes no part."""
+        """Decode a document's contribution. Returns None if the document does not participate."""
         if shown is None:
             return None
         try:
@@ -350,7 +362,7 @@ class AggregateTotal:
                 return None
             fields = {name: kind.from_json(_field(value, name)) for name, kind in self._kinds.items()}
             text = canonical_json.encode(self._show(value)) if self._indexes else b""
-        except (LookupError, TypeError, ValueError, InvalidName):  # older code has made it
+        except (LookupError, TypeError, ValueError, InvalidName):  # exported by older code
             return _LEFT_OUT
         return _Given(value, fields, tuple([index.rows(key, value, fields, text) for index in self._indexes.values()]))
 

@@ -1,14 +1,14 @@
-"""What the computed members of a view have in common: `Source` and `Part`.
+"""The interfaces of a view's computed members: `Source` and `Part`.
 
-`field_visibility.py` has them for fields, `tables.py` for tables, and `author_views.py` for views of the author.
+`field_visibility.py` implements them for fields, `tables.py` for tables, and `author_views.py` for view functions.
 
-A source exists once for the class and says how a member is made. A part is the member as one viewer, or one class of viewers,
-sees it now. `advance` brings a part up to date and gives the patch. It costs what was written, and the policies that have to
-run again.
+A source exists once per class and defines how a member is computed. A part is the member's current value for one viewer or
+class of viewers. `advance` updates a part and returns the patch. Its cost is proportional to the writes and to the policies
+that must run again.
 
-Invariant: after `advance` a part is what `make` would give, and its patch leads there from what was shown before. The
-patch is a function of these two values (`state/differences.py`), so it has nothing of any position in between. The one
-exception is the edits of a text, for a viewer who could see that text all the time (`state/trace.py`).
+Invariant: after `advance`, a part equals the result of `make`, and the patch transforms the old value into the new one. The
+patch is a function of these two values (`state/differences.py`), so it reveals nothing about intermediate positions. The only
+exception is the edits of a Text, for a viewer who could see it throughout (`state/trace.py`).
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ ABSENT: Final = object()
 
 
 class Source(Protocol):
-    """How one member of the view is made.
+    """The per-class definition of one computed member of a document's view.
 
-    per_viewer: whether each viewer has its own.
-    policies: the policies that divide viewers into classes.
+    per_viewer: whether each viewer has a separate value.
+    policies: the policies that partition viewers into visibility classes.
     """
 
     name: str
@@ -40,16 +40,16 @@ class Source(Protocol):
     policies: tuple[Policy, ...]
 
     def make(self, evaluator: Evaluator, who: Principal, arguments: Arguments) -> Part:
-        """The member as `who` sees it now. Raises ReadAborted."""
+        """Compute the member for `who`. Raises ReadAborted."""
         ...
 
 
 class Part(Protocol):
-    """One member of the view, as it is seen now."""
+    """The current value of one computed member of a view, for one viewer or class of viewers."""
 
     @property
     def failed(self) -> str:
-        """The id of the error because of which the member is absent; empty if there is none."""
+        """The id of the error that caused the member to be absent, or empty."""
         ...
 
     @property
@@ -62,8 +62,9 @@ class Part(Protocol):
         ...
 
     def advance(self, evaluator: Evaluator, interval: Interval, who: Principal) -> tuple[Part, Patch]:
-        """The part after the interval, as `who` sees it, and the patch that leads there. This part must not be used
-        afterwards. Raises ReadAborted.
+        """Return the part as `who` sees it after the interval, and the patch to it. Raises ReadAborted.
+
+        This part must not be used afterwards.
         """
         ...
 
@@ -73,7 +74,7 @@ class Part(Protocol):
 
 
 class AbortedPart:
-    """A member whose read was aborted. It is absent, and made anew at each change."""
+    """A placeholder for a view member whose evaluation was aborted. The member is absent, and is recomputed on every change."""
 
     __slots__ = ("_arguments", "_name", "failed")
 

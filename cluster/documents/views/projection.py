@@ -1,9 +1,9 @@
-"""`DocumentProjection`: the view of one class of viewers, kept up to date with patches.
+"""`DocumentProjection`: the view of one class of viewers, updated incrementally with patches.
 
-The patch of a public field costs what was written in it. Everything else is computed: `sources_of` says
-once for a class how each computed member of the view is made.
+Patching a public field costs time proportional to the writes to it. All other members are computed; `sources_of` determines
+how, once per document class.
 
-Invariant: after `advance`, the patch leads from what was shown before to what `full` gives now.
+Invariant: the patch that `advance` returns transforms the previous view into the current result of `full`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source, ...]]:
-    """How a class is shown: the names of the fields that are shown unchanged, and a source for every computed member."""
+    """Return the names of the fields that a class shows unchanged, and a source for every computed member."""
     public: list[str] = []
     sources: list[Source] = []
     by_row = {guarded.name for guarded in declaration.guarded if guarded.by_row}
@@ -50,7 +50,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
 
 
 class DocumentProjection:
-    """What one visibility class sees, followed change by change. See runtime.Projection."""
+    """An incrementally updated view, shared by viewers with the same permissions. Implements `runtime.Projection`."""
 
     __slots__ = ("_arguments", "_evaluator", "_parts", "_revision", "_who")
 
@@ -81,16 +81,17 @@ class DocumentProjection:
         return Redacted(encode(patch))
 
     def _keep_order(self, patch: Patch) -> None:
-        """If the patch adds members to the view that do not belong at its end, let the last addition list the order."""
+        """Attach the member order to the patch's last addition if the added members do not belong at the end of the view."""
         additions = [at for at, operation in enumerate(patch) if operation["op"] == "add" and operation["path"].count("/") == 1]
         if additions:
             parts = self._parts
             names = [*self._evaluator.public_names(), *(name for name in parts if parts[name].present), *errors(parts)]
             if [f"/{name}" for name in names[-len(additions) :]] != [patch[at]["path"] for at in additions]:
-                patch[additions[-1]] = patch[additions[-1]] | {"order": names}  # other viewers may share the operation
+                # copied, because other viewers may share the operation
+                patch[additions[-1]] = patch[additions[-1]] | {"order": names}
 
     def _change_arguments(self, arguments: Arguments, who: Principal) -> Patch:
-        """Go over to other arguments: make the members anew that they concern."""
+        """Switch to new arguments and recompute the affected members."""
         evaluator, parts, before = self._evaluator, self._parts, self._arguments
         self._arguments = arguments
         patch: Patch = []

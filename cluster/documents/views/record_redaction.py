@@ -1,4 +1,4 @@
-"""Hides fields inside of records: those that are private, or visible by a policy of the record.
+"""Redacts the fields of records that are private or protected by a record policy.
 
     class Card(Record):
         owner: Principal
@@ -10,11 +10,10 @@
         rank: int = field.visible(is_owner, 0)
         seed: int = field.private(0)
 
-A policy of a record sees that record and the viewer, and nothing else of the document. So its result changes only when the
-record is written. It applies wherever the record is shown: in fields, rows, lists, results of views and answers of
-handlers.
+A record policy can access only its record and the viewer, so its result changes only when the record is written. It applies
+wherever the record appears: in fields, rows, lists, and the results of views and handlers.
 
-Invariant: the result of `redact` contains no value of a hidden field. A hidden member is absent.
+Invariant: the result of `redact` contains no value of a hidden field. Hidden members are omitted.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from cluster.documents.state.types import KeyType, MembersType, NoneType, Option
 
 Policy = Callable[..., bool]
 PolicyCheck = Callable[[Policy, Record], bool]
-"""Whether a policy of a record admits the viewer to that record."""
+"""A callback that evaluates a record's policy for the current viewer."""
 _COMPOSED: Final = (MembersType, DictType, TableType, BlobType, FixedTupleType, ListType, TupleType, OrderedSetType)
 """Types whose values are objects or arrays in JSON."""
 _WITHOUT_RECORDS: Final = (
@@ -52,33 +51,33 @@ _WITHOUT_RECORDS: Final = (
     FrozenType,
     OrderedSetType,
 )
-"""Types that cannot hold a record. Tuples, which are key types, sets and frozen classes refuse one because it is mutable."""
+"""Types that cannot contain a record. Tuples (which are key types), sets and frozen classes reject records as mutable."""
 
 
 class Redactor(Protocol):
-    """Shows values of one type that hides something.
+    """An encoder that converts values of one type to JSON without their hidden record fields.
 
-    per_viewer: whether viewers may see different things.
+    per_viewer: whether the result depends on the viewer.
     """
 
     per_viewer: bool
 
     def redact(self, value: Any, allows: PolicyCheck) -> Any:
-        """The JSON form of a value, without everything that is hidden."""
+        """Return the JSON form of a value without its hidden fields."""
         ...
 
 
 def redactor_of(kind: StateType, *, viewing: bool = False) -> Redactor | None:
-    """The redactor of a type, or None when its values hide nothing. For a table: the redactor of its rows.
+    """Return the redactor for a type, or None if it has no hidden fields. For a table, returns the redactor for its rows.
 
     viewing: see `RecordType.visibility_of`.
-    Raises TypeError for a type that this module does not know, so that a new container cannot show hidden fields by default.
+    Raises TypeError for an unknown type, so that a new container type cannot leak hidden fields by default.
     """
     return _redactor(kind, {}, viewing)
 
 
 def public_form(kind: StateType) -> Callable[[Any], Any]:
-    """A function that gives the JSON form of a value without what is hidden from anybody."""
+    """Return a function that converts a value to JSON with only its public fields."""
     redactor = redactor_of(kind)
     if redactor is not None:
         return lambda value: redactor.redact(value, deny_all)
@@ -86,13 +85,14 @@ def public_form(kind: StateType) -> Callable[[Any], Any]:
 
 
 def deny_all(policy: Policy, record: Record) -> bool:
-    """The check when there is no viewer: every policy refuses."""
+    """The PolicyCheck to use without a viewer: every policy denies access."""
     return False
 
 
 def public_part(kind: StateType, value: Any, *, viewing: bool = False) -> Any:
-    """A value in JSON form, without what is hidden from anybody. Older code may have made it. That may have hidden fields which
-    the type no longer has, so these are left out too. Raises TypeError or ValueError for a value of another type.
+    """Reduce a value in JSON form to its public fields. Raises TypeError or ValueError for a value of another type.
+
+    Undeclared fields are removed too, because they may have been hidden in the older code that produced the value.
     """
     if isinstance(kind, OptionalType):
         kind = kind.inner
@@ -119,7 +119,7 @@ def public_part(kind: StateType, value: Any, *, viewing: bool = False) -> Any:
 
 
 def is_public(kind: StateType, name: str, *, viewing: bool = False) -> bool:
-    """Whether everybody who sees a value of this type sees the field."""
+    """Whether a field is visible to every viewer of a value of this type."""
     return not isinstance(kind, RecordType) or kind.visibility_of(name, viewing=viewing) == "public"
 
 
@@ -151,11 +151,11 @@ def _inner(kind: StateType) -> StateType | None:
         return kind.inner
     if isinstance(kind, (RecordType, _WITHOUT_RECORDS)):
         return None
-    raise TypeError(f"{kind.name} cannot be shown: no rule says which of its parts are hidden")
+    raise TypeError(f"{kind.name} cannot be shown to viewers: it has no redaction rule")
 
 
 def _hides(kind: StateType, seen: set[RecordType], viewing: bool, *, per_viewer: bool = False) -> bool:
-    """Whether the type hides anything inside. per_viewer: only count what some viewers see and others do not."""
+    """Whether a type contains hidden fields. per_viewer: count only fields whose visibility depends on the viewer."""
     if not isinstance(kind, RecordType):
         inner = _inner(kind)
         return inner is not None and _hides(inner, seen, viewing, per_viewer=per_viewer)
@@ -174,20 +174,22 @@ def _hides(kind: StateType, seen: set[RecordType], viewing: bool, *, per_viewer:
 
 
 def _record_redactor(kind: RecordType, made: dict[RecordType, _RecordRedactor], viewing: bool) -> _RecordRedactor:
-    # A record may contain itself, so the redactor is stored before its fields are read.
+    # A record type may be recursive, so register the redactor before visiting its fields.
     redactor = made[kind] = _RecordRedactor(_hides(kind, set(), viewing, per_viewer=True))
     for name, field_type in kind.fields.items():
         visibility = kind.visibility_of(name, viewing=viewing)
         if visibility != "private":
             policy = visibility if callable(visibility) else None
             inner = _redactor(field_type, made, viewing)
-            if inner is not None and isinstance(field_type, TableType):  # that is the redactor of its rows
+            if inner is not None and isinstance(field_type, TableType):  # for a table, `inner` redacts one row
                 inner = _DictRedactor(field_type.name_type, inner)
             redactor.fields.append((name, field_type, policy, inner))
     return redactor
 
 
 class _RecordRedactor:
+    """A redactor that omits a record's private fields and those whose policy denies access."""
+
     __slots__ = ("fields", "per_viewer")
 
     def __init__(self, per_viewer: bool) -> None:
@@ -209,6 +211,8 @@ class _RecordRedactor:
 
 
 class _OptionalRedactor:
+    """A redactor for an optional value, which passes None through."""
+
     __slots__ = ("_redactor", "per_viewer")
 
     def __init__(self, redactor: Redactor) -> None:
@@ -220,6 +224,8 @@ class _OptionalRedactor:
 
 
 class _ListRedactor:
+    """A redactor that removes the hidden fields from each element of a list."""
+
     __slots__ = ("_redactor", "per_viewer")
 
     def __init__(self, redactor: Redactor) -> None:
@@ -231,6 +237,8 @@ class _ListRedactor:
 
 
 class _DictRedactor:
+    """A redactor that removes the hidden fields from each value of a dictionary or table."""
+
     __slots__ = ("_key", "_redactor", "per_viewer")
 
     def __init__(self, key: KeyType, redactor: Redactor) -> None:

@@ -1,10 +1,10 @@
-"""Which rows of a table a policy lets one viewer see, kept while the document changes.
+"""An incrementally maintained cache of the table rows that a policy lets one viewer see.
 
-To ask about every row of a large table takes as long as hundreds of commands. So the answers are kept for a viewer, whatever
-window of the table it looks at, and the policy runs again only for rows that were written. The work can be done in slices,
-which are measured in steps. All slices of one pass share one budget.
+Evaluating a policy for every row of a large table takes as long as hundreds of commands. The results are therefore cached per
+viewer, independently of the window, and the policy runs again only for rows that were written. The work can be divided into
+slices, which are measured in steps. All slices of one pass share one budget.
 
-Invariant: after `follow`, `rows` is what the policy says now about each row that was asked about.
+Invariant: after `follow`, `rows` reflects the policy's current result for every evaluated row.
 """
 
 from __future__ import annotations
@@ -25,24 +25,26 @@ if TYPE_CHECKING:
 
 Rows = dict[Any, Any]
 CHANGES_MAX: Final = 1_024
-"""So many changes may pass before a viewer looks again. After more, the policy is asked about every row."""
+"""The number of recent changes to retain. For a viewer who is further behind, the policy is evaluated for every row."""
 SEEN_ROWS_MAX: Final = 1_000_000
-"""Rows of all viewers without a watch whose answers are kept."""
+"""The maximum total number of rows cached for viewers without a watch."""
 VIEWER_ROWS: Final = 100
-"""What a viewer counts besides, so that those who see few rows are forgotten too."""
+"""The overhead of each viewer, in rows, so that viewers who see few rows are evicted too."""
 SLICE_STEPS: Final = 50_000
-"""Steps of one slice: some ten milliseconds."""
+"""The steps in one slice, which takes about ten milliseconds."""
 CALL_STEPS: Final = 20
-"""What a run of the policy counts towards a slice beside its own steps."""
+"""The overhead of one policy run, in steps, as counted against a slice."""
 RESTARTS_MAX: Final = 2
-"""A policy may read fields that are written all the time. After so many new beginnings all rows are asked about at once."""
+"""After this many restarts, a pass finishes without slicing, because the policy may read fields that change constantly."""
 
 
 class SeenRows:
-    """What one viewer may see of a table.
+    """The cached set of rows in one table that one viewer may see.
 
-    rows: the rows that were admitted, with a window in the order of the table. asked: the fields that the policy has read,
-    beside the row. counted: what `Viewers` has counted for this one. was_costly: whether a pass has taken more than a slice.
+    rows: the visible rows, in table order if the table has a window.
+    asked: the fields that the policy has read, other than the row.
+    counted: the size that `Viewers` has accounted for this object.
+    was_costly: whether a pass has taken more than one slice.
     """
 
     __slots__ = (
@@ -68,20 +70,20 @@ class SeenRows:
         self._revision = -1
         self._restarts = -1
         self._unasked: list[Any] = []
-        """Rows that nobody has asked about yet, the first one last."""
+        """The rows that still have to be evaluated, as a stack."""
         self._disordered = False
         self.rows: Rows = {}
         self.asked: frozenset[str] = frozenset()
         self.counted = 0
         self.was_costly = False
         self._budget: FieldBudget | None = None
-        """That of the pass in progress."""
+        """The budget of the pass in progress."""
         self._slice_left = 0
         self._aborted: tuple[int, ReadAborted] | None = None
-        """The revision at which `prepare` was aborted, and why. `follow` raises it instead of repeating the work."""
+        """The revision at which `prepare` was aborted, and the error. `follow` raises it instead of repeating the work."""
 
     def prepare(self, evaluator: Evaluator) -> bool:
-        """Ask about the rows of one slice. Returns whether `follow` should do the rest at once."""
+        """Evaluate one slice of rows. Returns whether `follow` should now do the rest without slicing."""
         if self._aborted is not None and self._aborted[0] == evaluator.revision:
             return True
         try:
@@ -98,7 +100,7 @@ class SeenRows:
         self._work(evaluator, sliced=False)
 
     def _work(self, evaluator: Evaluator, *, sliced: bool) -> None:
-        """Ask about rows. Raises ReadAborted; then all answers are forgotten."""
+        """Evaluate pending rows. On ReadAborted, discards all cached results and re-raises."""
         self._slice_left = SLICE_STEPS
         try:
             self._catch_up(evaluator)
@@ -133,14 +135,14 @@ class SeenRows:
         budget = self._budget = self._budget or evaluator.budget(self._source.name, self._who)
         steps, cpu_ms = budget.steps, budget.cpu_ms
         admitted, asked = evaluator.evaluate_row_policy(self._source.policy, row, self._who, budget)
-        # A look of the guard ends the slice too, because the policy may take time for which it is not charged.
+        # A CPU check by the guard also ends the slice, because the policy may use time that steps do not account for.
         self._slice_left -= CALL_STEPS + budget.steps - steps if budget.cpu_ms == cpu_ms else SLICE_STEPS
         if not asked <= self.asked:
             self.asked |= asked
         return admitted
 
     def _ask(self, evaluator: Evaluator, *, sliced: bool) -> None:
-        """Ask about the rows that are not asked about yet: all, or those that fit into the slice."""
+        """Evaluate the pending rows: all of them, or as many as fit in the slice."""
         if not self._unasked:
             return
         rows, seen, unasked = evaluator.rows(self._source.name), self.rows, self._unasked
@@ -155,12 +157,12 @@ class SeenRows:
                 self._sort(evaluator)
 
     def _ask_again(self, names: Any, put: set[Any], evaluator: Evaluator) -> None:
-        """Ask about rows that were written. put: those that were added or removed, and so may have another place."""
+        """Re-evaluate rows that were written. put: the rows that were added or removed, and so may have moved."""
         rows, seen = evaluator.rows(self._source.name), self.rows
         admitted, unasked = [], len(self._unasked)
         for name in names:
             row = rows.get(name)
-            if row is not None and self._slice_left <= 0:  # it waits for a later slice
+            if row is not None and self._slice_left <= 0:  # defer to a later slice
                 seen.pop(name, None)
                 self._unasked.append(name)
                 self._disordered = True
@@ -170,7 +172,7 @@ class SeenRows:
                 del seen[name]
             if is_seen:
                 admitted.append(name)
-        self._restarts += len(self._unasked) > unasked  # or a writer could keep ahead of the slices for ever
+        self._restarts += len(self._unasked) > unasked  # otherwise a writer could outpace the slices indefinitely
         new = [name for name in admitted if name not in seen]
         if not new or self._source.window is None:
             seen.update(dict.fromkeys(new))
@@ -181,7 +183,7 @@ class SeenRows:
             self._disordered |= last is not None and order[last] > order[name]
             seen[name] = None
         if self._unasked:
-            self._disordered = True  # the next ones may belong before these
+            self._disordered = True  # pending rows may sort before these
         elif self._disordered:
             self._sort(evaluator)
 
@@ -191,9 +193,9 @@ class SeenRows:
 
 
 class Viewers:
-    """What the viewers of one document may see of its tables, and the latest changes that they may not know yet.
+    """One document's cache of the table rows that each viewer may see, with the recent changes needed to update it.
 
-    Most documents are never asked, and have none of this.
+    It is created lazily, because most documents never need it.
     """
 
     __slots__ = ("_changes", "_counted", "_last", "_seen")
@@ -202,38 +204,38 @@ class Viewers:
         self._changes: deque[Changes] = deque(maxlen=CHANGES_MAX)
         self._seen: WeakValueDictionary[tuple[str, Principal], SeenRows] = WeakValueDictionary()
         self._last: OrderedDict[tuple[str, Principal], SeenRows] = OrderedDict()
-        """Those of viewers who may read again, the last one last. Viewers with a watch keep their own."""
+        """An LRU cache for viewers who may read again, most recent last. Watches hold their own references."""
         self._counted = 0
-        """The rows of all these."""
+        """The total size of the entries in `_last`, in rows."""
 
     def add(self, changes: Changes) -> None:
-        """The state has changed."""
+        """Record a state change."""
         if self._seen:
             self._changes.append(changes)
         else:
             self._changes.clear()
 
     def newest(self, count: int) -> list[Changes] | None:
-        """The last so many changes. None if they are not known any more."""
+        """Return the last `count` changes, or None if they are no longer retained."""
         if count > len(self._changes):
             return None
         return list(islice(self._changes, len(self._changes) - count, None))
 
     def rows_of(self, source: TableSource, who: Principal) -> SeenRows:
-        """What one viewer may see of a table, as far as that is known. Call `keep` when more is."""
+        """Return a viewer's cache entry for a table, which may be stale. Call `keep` after updating it."""
         seen = self._seen.get((source.name, who))
         if seen is None:
             seen = self._seen[source.name, who] = SeenRows(source, who)
         return seen
 
     def release(self, source: TableSource, who: Principal) -> None:
-        """Forget what a viewer may see, unless a watch keeps it."""
+        """Evict a viewer's entry. It survives only if a watch references it."""
         seen = self._last.pop((source.name, who), None)
         if seen is not None:
             self._counted -= seen.counted
 
     def keep(self, source: TableSource, who: Principal, seen: SeenRows) -> None:
-        """Remember this for the next time, and forget who has not read for the longest time if that is too much."""
+        """Cache a viewer's entry, evicting the least recently used ones if the cache is full."""
         last, key = self._last, (source.name, who)
         self._counted -= seen.counted if last.pop(key, None) is seen else 0
         last[key] = seen

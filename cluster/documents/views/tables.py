@@ -1,17 +1,17 @@
-"""Tables as viewers see them: rows behind a policy, windows, and rows that hide something inside.
+"""Computes the visible form of tables that have a row policy, a window, or rows with hidden fields.
 
-A part remembers which rows its viewer may see and, with a window, which of them are shown. The policy runs again only for
-rows that were written. A window moves with the rows that come and go. A table with a window is shown as
+A part tracks which rows its viewer may see and, with a window, which of them are shown. The policy runs again only for rows
+that were written. A window slides as rows are added and removed. A table with a window is encoded as
 
-    {"rows": {row name: row, ...}, "total": how many rows the viewer may see}
+    {"rows": {row name: row, ...}, "total": the number of rows that the viewer may see}
 
-and with `older` if the viewer has asked for a place in the table: how many of these come before the rows that are shown.
+If the viewer requested a specific range, `older` is the number of visible rows before the shown ones.
 
-JSON tells no order of members, and JavaScript puts whole numbers first, by their size. Where that is another order than that of
-the table, `order` has the names of the rows in the table's.
+JSON objects are unordered, and JavaScript sorts integer keys first, in ascending order. If that differs from the table's order,
+`order` lists the row names in table order.
 
-Invariant: `total`, the names and the rows tell nothing about rows that the policy hides. A patch is a function of what was
-shown and what is shown now: it does not tell which rows were written, or how.
+Invariant: `total`, the names and the rows reveal nothing about rows that the policy hides. A patch is a function of the old and
+new view, so it does not reveal which rows were written, or how.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ if TYPE_CHECKING:
 
 _INDEX: Final = re.compile(r"(?:0|[1-9][0-9]{0,9})\Z", re.ASCII)
 _INDEX_MAX: Final = 2**32 - 2
-"""JavaScript sorts names up to this number, and keeps all others in the order in which they came."""
+"""JavaScript sorts integer keys up to this value, and keeps all other keys in insertion order."""
 
 
 class TableSource:
-    """A table with a policy for its rows, a window, or rows that hide something.
+    """The `Source` that computes the visible form of a table with a row policy, a window, or hidden row fields.
 
-    guard: the policy of the field as a whole.
-    policy: the policy of each row.
+    guard: the policy for the whole field.
+    policy: the policy for each row.
     """
 
     __slots__ = ("guard", "kind", "name", "per_viewer", "policies", "policy", "redactor", "window")
@@ -83,13 +83,13 @@ class TableSource:
         return part
 
     def asks_rows(self, evaluator: Evaluator, who: Principal) -> bool:
-        """Whether a view of this viewer needs to know which rows a policy admits."""
+        """Whether computing this viewer's view requires evaluating the row policy."""
         if self.policy is None or not evaluator.is_set(self.name):
             return False
         return self.guard is None or evaluator.allows(self.guard, who)
 
     def writes(self, changes: list[Changes]) -> TableWrites:
-        """What these changes wrote in the table."""
+        """Summarize the writes to the table in these changes."""
         return TableWrites(self, changes)
 
     def wire(self, key: Any) -> str:
@@ -97,9 +97,9 @@ class TableSource:
         return self.kind.name_type.wire_key(self.kind.name_type.to_plain(key))
 
     def order(self, names: Iterable[Any]) -> list[str]:
-        """The names of these rows in JSON, if JavaScript would show them in another order; otherwise nothing."""
+        """Return the JSON names of these rows if JavaScript would reorder them, otherwise an empty list."""
         if self.kind.key_field is None:
-            return []  # row ids are no decimal numbers
+            return []  # row ids are not decimal numbers
         wires, last, disordered = [self.wire(name) for name in names], -1.0, False
         for wire in wires:
             place = int(wire) if _INDEX.match(wire) else math.inf
@@ -114,12 +114,12 @@ class TableSource:
 
 
 class TablePart:
-    """A table as it is seen.
+    """The current content of a table, as one viewer or class of viewers sees it.
 
-    present: whether the table is seen at all.
-    asked: the fields that the policy of the rows read, beside the row itself.
-    seen: which rows the viewer may see. None without a policy.
-    shown: the rows that are shown, in order. The values are their JSON forms when the rows are redacted, else None.
+    present: whether the table is visible at all.
+    asked: the fields that the row policy has read, other than the row.
+    seen: the rows that the viewer may see, or None without a row policy.
+    shown: the shown rows, in order. The values are their JSON forms if rows are redacted, otherwise None.
     """
 
     __slots__ = ("_arguments", "_counts", "_order", "_source", "_wanted", "asked", "present", "seen", "shown")
@@ -132,16 +132,16 @@ class TablePart:
         window = source.window
         self._wanted = None if window is None else WantedRows.of(source.kind, window, arguments.of(source.name))
         self._counts: dict[str, int] = {}
-        """What is told beside the rows of a window."""
+        """The counts that accompany a window's rows: `total` and possibly `older`."""
         self._order: list[str] = []
-        """The names of the rows, if the viewer is told their order."""
+        """The row names, if the view includes an explicit order."""
         self.present = False
         self.asked: Reads = frozenset()
         self.seen: SeenRows | None = None
         self.shown: Rows = {}
 
     def fill(self, evaluator: Evaluator, who: Principal) -> None:
-        """Ask the policy about every row."""
+        """Compute the shown rows from scratch."""
         source, rows = self._source, evaluator.rows(self._source.name)
         chosen: Iterable[Any] = rows
         if self._wanted is not None:
@@ -228,7 +228,7 @@ class TablePart:
         return now, [*now._patch_window(change, compared), *now._patch_beside(self)]
 
     def _change(self, before: Rows, evaluator: Evaluator, interval: Interval) -> ObjectChange:
-        """The change from some rows to those that are shown now. The caller says which of them have moved."""
+        """Describe the change from the rows `before` to the shown rows. The caller fills in which rows have moved."""
         source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
         edits = evaluator.was_admitted(interval, source.guard) if source.policy is None else len(interval.changes) <= 1
 
@@ -243,7 +243,7 @@ class TablePart:
         return ObjectChange(shown, source.wire, value, inner)
 
     def _follow_written_rows(self, touched: TableWrites, evaluator: Evaluator, interval: Interval, who: Principal) -> Patch:
-        """Without a window: update the rows that were written, and look at no others unless one appears among them."""
+        """Patch a table without a window. Visits only the written rows, and those that follow a newly visible one."""
         source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
         visible = self._visible(evaluator, who)
         before = {name: shown[name] for name in touched.names if name in shown}
@@ -269,7 +269,7 @@ class TablePart:
         return change.patch((source.name,), touched.names)
 
     def _moved_window(self, wanted: WantedRows, touched: TableWrites, evaluator: Evaluator, who: Principal) -> TablePart:
-        """With a window: the part with the rows that it shows now."""
+        """Return a new part with the rows that the window now shows."""
         source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
         now = self.copy()
         names = now._choose(wanted, evaluator, who)
@@ -285,22 +285,22 @@ class TablePart:
         return now
 
     def _patch_window(self, change: ObjectChange, compared: Iterable[Any]) -> Patch:
-        """The patch of the rows. If an older row has come into the window, it is sent as a whole: that keeps the order also in
-        clients that ignore the `order` of an addition.
+        """Patch a window's rows. If an older row has entered the window, all rows are resent, which preserves their order even
+        in clients that ignore the `order` of an addition.
         """
         path = (self._source.name, "rows")
         kept = [name for name in change.before if name in self.shown]
         return change.patch(path, compared) if kept == change.after[: len(kept)] else change.replacement(path)
 
     def _patch_beside(self, before: TablePart) -> Iterator[dict[str, Any]]:
-        """The patch of what a window has beside its rows."""
+        """Patch a window's order and counts."""
         yield from self._patch_order(before._order)
         for name, count in self._counts.items():
             if count != before._counts[name]:
                 yield {"op": "replace", "path": pointer((self._source.name, name)), "value": count}
 
     def _patch_order(self, before: list[str]) -> Iterator[dict[str, Any]]:
-        """Mostly the oldest names go, and new ones come behind all others."""
+        """Patch the order, incrementally in the common case that old names are removed and new ones are appended."""
         now, path = self._order, (self._source.name, "order")
         if before == now:
             return
@@ -319,9 +319,9 @@ class TablePart:
 
 
 class TableWrites:
-    """Where the changes wrote in one table.
+    """A summary of which rows of one table a sequence of commands wrote.
 
-    everything: whether the table itself was replaced.
+    everything: whether the whole table was replaced.
     names: the rows that were written, in the order of their first writes.
     put: the rows that were added or removed.
     """

@@ -1,12 +1,12 @@
-"""Which rows of a table a viewer asks its window for.
+"""The arguments with which a viewer selects a range of rows from a windowed table.
 
-    {}  {"latest": 20}                   the newest
-    {"latest": 20, "before": [name]}     those directly before a row
-    {"first": 20}                        the oldest
-    {"first": 20, "after": [name]}       those directly after a row
+    {}  {"latest": 20}                   the newest rows
+    {"latest": 20, "before": [name]}     the rows directly before a row
+    {"first": 20}                        the oldest rows
+    {"first": 20, "after": [name]}       the rows directly after a row
 
-`before` and `after` take several names, and the first row counts that the viewer may see. So a page stays where it is when the
-row beside it goes, if its viewer also names the next ones. If none is left, it is as without them.
+`before` and `after` take several names, and the first visible one is the anchor. A viewer who also lists the following rows
+therefore keeps its page when the anchor is removed. If none of the rows is visible, the argument is ignored.
 """
 
 from __future__ import annotations
@@ -23,15 +23,16 @@ from cluster.errors import InvalidArguments, InvalidName
 LATEST: Final = "latest"
 FIRST: Final = "first"
 BESIDE: Final = {LATEST: "before", FIRST: "after"}
-"""From which end of the table rows are counted, and the argument that names rows to count from instead."""
+"""Maps each end of the table to the argument that specifies an anchor row instead."""
 
 
 @dataclass(slots=True, frozen=True)
 class WantedRows:
-    """The rows that a viewer asks for.
+    """The range of rows that a viewer requests from a windowed table.
 
-    count: at most so many. forward: whether they are counted from the oldest on.
-    beside: the rows to count from instead. None if only the newest rows are asked for, whose place needs no search.
+    count: the maximum number of rows.
+    forward: whether to count from older to newer rows.
+    beside: the candidate anchor rows. None if only the newest rows are requested, which needs no search.
     """
 
     count: int
@@ -40,14 +41,14 @@ class WantedRows:
 
     @classmethod
     def of(cls, table: TableType, window: Window, given: Mapping[str, Any]) -> WantedRows:
-        """From checked arguments."""
+        """Build the range from validated arguments."""
         if given.keys() <= {LATEST}:
             return cls(given.get(LATEST, window.latest))
         end = _end(given)
         return cls(given.get(end, window.latest), end == FIRST, tuple(map(table.key_of, given.get(BESIDE[end], ()))))
 
     def place(self, names: Sequence[Any], visible: Container[Any], order: Mapping[Any, int]) -> tuple[int, int]:
-        """Where the rows are among all that the viewer may see. order: of all rows of the table."""
+        """Return the start and end of the range within the visible rows. order: the sequence numbers of all rows."""
         beside = next((name for name in self.beside or () if name in visible), None)
         found = None if beside is None else bisect_left(names, order[beside], key=order.__getitem__)
         if self.forward:
@@ -58,16 +59,16 @@ class WantedRows:
 
 
 def check_window(name: str, table: TableType, window: Window, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The arguments for the window of this table. Raises InvalidArguments."""
+    """Validate the arguments for a table's window. Raises InvalidArguments."""
     end = _end(given)
     for argument, value in given.items():
         if argument == end:
             if type(value) is not int or not 1 <= value <= window.at_most:
-                raise InvalidArguments(f"the window of {name} shows 1 to {window.at_most} rows", view=name, argument=argument)
+                raise InvalidArguments(f"the window of {name} allows 1 to {window.at_most} rows", view=name, argument=argument)
         elif argument == BESIDE[end]:
             _check_names(name, table, argument, value)
         else:
-            beside = f" beside {end}" if argument in (LATEST, *BESIDE.values()) else ""
+            beside = f" with {end}" if argument in (LATEST, *BESIDE.values()) else ""
             raise InvalidArguments(f"the window of {name} takes no argument {argument!r}{beside}", view=name, argument=argument)
     return dict(given)
 

@@ -1,19 +1,19 @@
-"""Documents whose handlers are in a WebAssembly module: a manifest, `document.json`, declares everything else.
+"""Documents whose handlers are in a WebAssembly module. A manifest, `document.json`, declares everything else.
 
-The manifest becomes the document class that an author would write in Python, with functions that call the module. So journal,
-undo, views, privacy, alarms, upgrades and replay are those of every other document.
+The manifest is translated to an ordinary Python document class whose methods call the module. Journaling, rollback, views,
+access control, alarms, upgrades and replay therefore work as for any other document.
 
-manifest.py        the members of a manifest
-type_parser.py     reads types as they are spelt in Python
-names.py           what things may be called
+manifest.py        the schema of a manifest
+type_parser.py     parses type expressions in Python syntax
+names.py           validates the names in a manifest
 conditions.py      policies: conditions that the host evaluates
-document_class.py  from a manifest to the classes of a document
-aggregates.py      the same for its aggregates
-loading.py         a bundle with a manifest, as the loader takes it
-calls.py           one call of a handler: what the module is given, and what its answer does
-http_calls.py      HTTP requests as a module gets them, and its responses
-programs.py        the same for a text in JavaScript, which reads the state by itself
+document_class.py  builds a document's classes from a manifest
+aggregates.py      builds aggregate classes from a manifest
+loading.py         loads a bundle that has a manifest
+calls.py           one handler call: builds the guest's request and applies its response
+http_calls.py      the guest's encoding of HTTP requests and responses
+programs.py        handler calls for JavaScript programs, which read the state on demand
 packing.py         compresses large modules
-source_map.py      leads from generated files to the author's
-guest.py           the seam to the engine that runs modules
+source_map.py      maps locations in generated files to the original source
+guest.py           the interface to the engine that runs modules
 """

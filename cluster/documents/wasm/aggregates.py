@@ -1,4 +1,4 @@
-"""From the aggregates of a manifest to the classes that an author would write in Python. They call no module."""
+"""Builds Python aggregate classes from the aggregates in a manifest. These classes never call the module."""
 
 from __future__ import annotations
 
@@ -14,7 +14,12 @@ from cluster.documents.wasm import manifest as declared
 def aggregate_class(
     name: str, given: declared.Aggregate, source: Callable[..., Any], gate: Callable[..., bool], module: str
 ) -> type[Aggregate]:
-    """source: the export. gate: marked as one. module: the name of the class's. Raises TypeError or ValueError."""
+    """Build the class for one aggregate. Raises TypeError or ValueError.
+
+    source: the export to aggregate.
+    gate: a function marked as a gate.
+    module: the value of the class's `__module__`.
+    """
     measures = {measured: _measure(one) for measured, one in given.measures.items()}
     return type(name, (Aggregate,), {"__module__": module, "-gate": gate, **measures}, source=source)
 

@@ -1,11 +1,11 @@
-"""Policies of a manifest: conditions such as `self.closed or who == row.bidder`.
+"""The policies of a manifest, which are conditions such as `self.closed or who == row.bidder`.
 
-They compare constants, `who`, and declared fields of `self` and `row`, and join comparisons by `and`, `or` and `not`. From
-format 3 on they also have `len`, entries such as `self.members[who].role`, and `if ... else`. They call nothing else, so they
-always end. They are spelt as in Python, and run like the policies of a document in Python: the same instructions are inserted,
-which charge for them by the size of what they compare.
+A condition compares constants, `who`, and declared fields of `self` and `row`, and combines comparisons with `and`, `or` and
+`not`. From format 3 on, it may also use `len`, lookups such as `self.members[who].role`, and `if ... else`. No other calls are
+allowed, so it always terminates. Conditions use Python syntax and are instrumented like the policies of a Python document, so
+their cost depends on the size of the compared values.
 
-The host evaluates them because a module would be asked once for each row and viewer, and each call needs an instance.
+The host evaluates conditions itself, because calling the module would require an instance for every row and viewer.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from cluster.ids import Principal
 
 CONDITION_CHARACTERS_MAX: Final = 1000
 _WORD: Final = re.compile(rf"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\.({"|".join(sorted(WORDS))})\b""")
-"""A text, or a field that is called like a word of Python."""
+"""Matches a string literal, or a field whose name is a Python keyword."""
 _JOINED: Final = (
     ast.BoolOp,
     ast.And,
@@ -40,17 +40,17 @@ _JOINED: Final = (
 def parse_condition(
     text: str, fields: Collection[str], row_fields: Collection[str], entries: Mapping[str, Collection[str]] | None = None
 ) -> ast.expr:
-    """Raises ValueError unless it is a condition over these fields of `self` and of a row.
+    """Parse a condition over the given fields of `self` and `row`. Raises ValueError if it is invalid.
 
-    entries: the fields of `self` in which it may look something up, each with the fields of its entries. None for the formats
-    that neither look up nor count.
+    entries: the fields of `self` that support lookups, each with the fields of its entries. None for formats without lookups
+    and `len`.
     """
     if len(text) > CONDITION_CHARACTERS_MAX:
-        raise ValueError(f"a condition has at most {CONDITION_CHARACTERS_MAX} characters")
+        raise ValueError(f"a condition must be at most {CONDITION_CHARACTERS_MAX} characters")
     try:
         tree = _parsed(text.strip())
     except (SyntaxError, ValueError):
-        raise ValueError(f"{text!r} is no condition") from None
+        raise ValueError(f"{text!r} is not a valid condition") from None
     known = {"self": fields, "row": row_fields}
     pending: list[ast.AST] = [tree]
     while pending:
@@ -85,7 +85,7 @@ def parse_condition(
 
 
 def _parsed(text: str) -> ast.expr:
-    """Also with fields such as `row.from`: they have another name while Python reads them. Raises SyntaxError or ValueError."""
+    """Parse an expression, temporarily renaming keyword fields such as `row.from`. Raises SyntaxError or ValueError."""
     with suppress(SyntaxError):
         return ast.parse(text, mode="eval").body
     tree = ast.parse(_WORD.sub(lambda found: f"._{found[1]}" if found[1] else found[0], text), mode="eval").body
@@ -96,12 +96,12 @@ def _parsed(text: str) -> ast.expr:
 
 
 def asks_for_rows(condition: ast.expr) -> bool:
-    """Whether a policy is asked for each row of a table."""
+    """Whether a policy refers to `row`, and so is evaluated for each row of a table."""
     return any(isinstance(node, ast.Name) and node.id == "row" for node in ast.walk(condition))
 
 
 def policies_of(conditions: Mapping[str, ast.expr], filename: str, lines: Mapping[str, int], semantics: int) -> dict[str, Any]:
-    """Functions that evaluate conditions, by name. filename, lines: where they are, for tracebacks."""
+    """Compile conditions to functions, by name. filename, lines: their location, for tracebacks."""
     tree = ast.Module(body=[], type_ignores=[])
     for name, condition in conditions.items():
         taken = ("self", "row", "who") if asks_for_rows(condition) else ("self", "who")
@@ -117,9 +117,9 @@ def policies_of(conditions: Mapping[str, ast.expr], filename: str, lines: Mappin
     names: dict[str, Any] = {"__builtins__": author_builtins.table(_imports_nothing, semantics), "__name__": filename}
     exec(code, names)
     for name in conditions:
-        names[name].__annotations__ = {"who": Principal}  # as the class reader wants it of a gate
+        names[name].__annotations__ = {"who": Principal}  # the class reader requires this annotation on a gate
     return {name: names[name] for name in conditions}
 
 
 def _imports_nothing(*asked: object) -> Callable[..., Any]:
-    raise ImportError("conditions import nothing")
+    raise ImportError("a condition cannot import modules")

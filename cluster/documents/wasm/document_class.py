@@ -1,9 +1,9 @@
-"""From a manifest to the classes of a document: the ones that an author would write in Python.
+"""Builds ordinary Python document classes from a manifest.
 
-Each function of the class calls the module. Its signature, annotations and marks say what the manifest says, so the class is
-read like every other (see declaration/class_reader.py).
+Each method of the class calls the module. Its signature, annotations and decorators mirror the manifest, so the class is
+analyzed like any other (see declaration/class_reader.py).
 
-Everything that does not fit is reported together, each with the place in the manifest that it is about.
+All errors are collected and reported together, each with its location in the manifest.
 """
 
 from __future__ import annotations
@@ -45,27 +45,29 @@ from cluster.ids import Principal, check_space
 
 R = TypeVar("R", bound=Record)
 Place = tuple[str, ...]
-"""Where in the manifest: the names of the members that lead there."""
+"""A location in the manifest, as a path of member names."""
 GATE: Final = "gate"
 LISTING: Final = "listing"
 _DECORATORS: Final[Mapping[Place, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
-"""Of conditions that are no policies."""
+"""The decorators for conditions that are not ordinary policies."""
 _RESERVED: Final = {"view": ("who",), "route": ("who", "request")}
-"""What functions of these kinds are given by name, beside their arguments."""
+"""The keyword arguments that these kinds of function receive in addition to their declared ones."""
 _PLAIN: Final = Taken.POSITIONAL_OR_KEYWORD
 _SELF: Final = Taken("self", _PLAIN)
 
 
 class _Follows(ValueError):
-    """It would be right, if something else were that has a finding of its own."""
+    """A manifest error that is only a consequence of another reported error, and is therefore suppressed."""
 
 
 class DocumentClasses:
-    """The classes of one manifest.
+    """The Python classes generated from one WebAssembly document's manifest.
 
-    guest: its module. module: the name under which tests import the classes. filename: the manifest's, in tracebacks.
-    line_of: the line of a place.
-    findings: what does not fit. If there are any, the classes are incomplete.
+    guest: the compiled module.
+    module: the module name under which tests import the classes.
+    filename: the manifest's file name, for tracebacks.
+    line_of: returns the line number of a location in the manifest.
+    findings: the errors in the manifest. If there are any, the classes are incomplete.
     """
 
     def __init__(
@@ -83,7 +85,7 @@ class DocumentClasses:
         self.places: dict[str, Place] = {}
         """Where each attribute of the class is declared."""
         self.warnings: list[tuple[str, str]] = []
-        """Those of `Declaration.warnings` that the class does not show."""
+        """Additions to `Declaration.warnings` that cannot be derived from the class."""
         self._manifest = manifest
         self._module = module
         self._semantics = semantics
@@ -93,9 +95,9 @@ class DocumentClasses:
         self._annotations: dict[str, Any] = {}
         self._body: dict[str, Any] = {}
         self._elsewhere: dict[str, dict[str, Any]] = {}
-        """The messages that are sent to other classes and the exports that are linked to, by space and name."""
+        """Stubs for the messages and exports of other document classes, by space and name."""
         self._others: dict[str, type[Document]] = {}
-        """Those classes, by names that nobody can write."""
+        """The classes that hold those stubs, under names that authors cannot use."""
         self.declared = Declared(guest, self._types)
         self._refuse_newer()
         self._make_records()
@@ -121,7 +123,7 @@ class DocumentClasses:
 
     @property
     def by_name(self) -> dict[str, type]:
-        """All classes: what `import` gives to a test."""
+        """All generated classes, as a test imports them."""
         own = {self._manifest.document: self.document, **self._records, **self.declared.refusals, **self.declared.events}
         return own | self.aggregates | self._others
 
@@ -129,7 +131,7 @@ class DocumentClasses:
 
     @contextmanager
     def _at(self, *place: str) -> Iterator[None]:
-        """What is wrong within is a finding about this place, and the rest is read all the same."""
+        """Record an error in the block as a finding at this location, and continue with the rest of the manifest."""
         try:
             yield
         except _Follows:
@@ -138,12 +140,14 @@ class DocumentClasses:
             self.findings.append((place, str(error)))
 
     def _refuse_newer(self) -> None:
-        """Older nodes take code of their own formats, so it has nothing that they would refuse."""
+        """Reject members that are newer than the bundle's format, because older nodes accept that format and would fail on
+        them.
+        """
         newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
-        self.findings += [((member,), "this is newer than the format of the bundle") for member in newer]
+        self.findings += [((member,), "this member requires a newer bundle format") for member in newer]
 
     def _take_name(self, name: str, *place: str) -> None:
-        """Note an attribute of the class. Raises ValueError for a name that it cannot have."""
+        """Reserve the name of a class attribute. Raises ValueError if it is invalid or taken."""
         check_member(name, self._semantics)
         if name in self.places or (name in (*RESERVED, GATE, anyone.__name__) and place != (GATE,)):
             taken = " in ".join(("taken", *self.places.get(name, ())[:1]))
@@ -185,7 +189,7 @@ class DocumentClasses:
             return type(name, (Refused,), body)
         for field in one.fields:
             check_name(field)
-        # A module gives no text when it refuses, so pages show the declared one to people: the fields stay out of it.
+        # A guest's refusal carries no message, so clients show the declared one. `repr=False` keeps the fields out of it.
         fields = [(field, self._type(spelt), dataclass_field(repr=False)) for field, spelt in one.fields.items()]
         return make_dataclass(name, fields, bases=(Refused,), namespace=body)
 
@@ -196,14 +200,14 @@ class DocumentClasses:
         for field, given in fields.items():
             check_member(field, self._semantics)
             one = declared.RecordField(given) if isinstance(given, str) else given
-            annotations[field] = parse_type(one.type, self._records)  # a record uses those above it
+            annotations[field] = parse_type(one.type, self._records)  # a record can use only records declared before it
             body[field] = FieldOptions(_default(one, state_type(annotations[field], owner=base)), one.visible, was=one.was)
         return type(name, (base,), body)
 
     # Fields and policies
 
     def _read_fields(self) -> None:
-        """The types of the fields, which policies are checked against."""
+        """Resolve the field types, against which policies are validated."""
         for name, given in self._manifest.fields.items():
             with self._at("fields", name):
                 self._take_name(name, "fields", name)
@@ -222,11 +226,11 @@ class DocumentClasses:
             with self._at(*place):
                 check_name(name)
                 self._take_name(name, *place)
-                fields = () if place == (LISTING,) else manifest.fields  # it is asked about no document
+                fields = () if place == (LISTING,) else manifest.fields  # the listing policy is evaluated without a document
                 conditions[name] = parse_condition(text, fields, self._row_fields(name), self._entries())
                 lines[name] = line_of(place)
                 if name == GATE and asks_for_rows(conditions[name]):
-                    raise ValueError("a gate is asked about the document, which is no row")
+                    raise ValueError("a gate applies to the whole document, so it cannot use `row`")
         made = policies_of(conditions, filename, lines, self._semantics)
         self._body |= {name: _DECORATORS.get(self.places[name], read.policy)(policy) for name, policy in made.items()}
         named = {name: policy for name, policy in made.items() if self.places[name] not in _DECORATORS}
@@ -242,7 +246,7 @@ class DocumentClasses:
         }
 
     def _row_fields(self, policy: str) -> set[str]:
-        """The fields that all rows have about which a policy is asked."""
+        """Return the fields common to the rows of all tables that a policy protects."""
         hidden = [name for name, given in self._manifest.fields.items() if _field_of(given).visible == policy]
         if any(name not in self._types for name in hidden):
             raise _Follows
@@ -275,7 +279,7 @@ class DocumentClasses:
                 self._body[name] = FieldOptions(visibility="public" if shown.to is None else self._policy(shown.to))
 
     def _without_default(self) -> list[str]:
-        """The fields that every upgrade hook must set, because nothing else does. A command that leaves one out fails."""
+        """Return the fields without a default, which every upgrade hook must set. An upgrade that omits one fails."""
         options = [(name, kind, self._body.get(name, FieldOptions())) for name, kind in self._types.items()]
         return [name for name, kind, option in options if option.default is ABSENT and not hasattr(kind, "empty")]
 
@@ -315,7 +319,7 @@ class DocumentClasses:
         for since, upgrade in manifest.upgrades.items():
             with self._at("upgrades", since):
                 if not since.isdecimal():
-                    raise ValueError("upgrades are named by the version that they start from")
+                    raise ValueError("the name of an upgrade must be the version that it upgrades from")
                 self._add_write("upgrade", since, upgrade, on.upgrade(since=int(since)), {})
         for name, upgrade in manifest.record_upgrades.items():
             with self._at("record_upgrades", name):
@@ -333,11 +337,11 @@ class DocumentClasses:
     def _add_record_upgrade(self, name: str, upgrade: declared.Upgrade) -> None:
         since, _, record = name.partition(" ")
         if not since.isdecimal() or record not in self._manifest.records:
-            raise ValueError('they are named by the version that they start from and a record: "1 Order"')
+            raise ValueError('the name must be the old version and a record, such as "1 Order"')
         self._add_write("record_upgrade", name, upgrade, on.upgrade(since=int(since), record=self._type(record)), {}, record)
 
     def _add_route(self, name: str, route: declared.Route) -> None:
-        """A function that answers HTTP requests."""
+        """Add an HTTP handler."""
         allow = None if route.allow is None else self._policy(route.allow)
         if route.method == "GET":
             mark = read.http(route.path, allow=allow)
@@ -348,7 +352,7 @@ class DocumentClasses:
             )
 
     def _make_targets(self) -> None:
-        """The messages of other documents that are sent."""
+        """Declare the messages that this document sends to other document classes."""
         for space, messages in self._manifest.sends.items():
             with self._at("sends", space):
                 check_space(space)
@@ -356,7 +360,7 @@ class DocumentClasses:
                     parameters, taken = self._parameters("message", args)
 
                     def receive(document: Document, ctx: Command, **given: Any) -> None:
-                        raise TypeError("this message runs where it is sent to")
+                        raise TypeError("this message can run only in its target document")
 
                     taken = [_SELF, Taken("ctx", _PLAIN, annotation=Command), *taken]
                     self._add_elsewhere(space, message, on.message(receive), taken, None)
@@ -369,7 +373,7 @@ class DocumentClasses:
 
     def _add_link(self, name: str, link: declared.Link) -> None:
         if not isinstance(self.declared.guest, Program):
-            raise ValueError("only programs in JavaScript can read what a link has")
+            raise ValueError("links are supported only in JavaScript programs")
         self._take_name(name, "links", name)
         keys, _, _ = self._function("keys", name, declared.Function(), {}, "list[str]" if link.many else "str | None")
         made = Link(self._source_of(link), lambda document: keys.read(document, None, {}), link.many, KEYS_STEPS_MAX)
@@ -378,19 +382,19 @@ class DocumentClasses:
             self._add_write("link", name, declared.Handler(), on.link(made), {})
 
     def _source_of(self, link: declared.Link) -> Any:
-        """The export that a link follows."""
+        """Return the export that a link subscribes to."""
         if not link.space:
             return self._export(link.export)
         check_space(link.space)
 
         def export(document: Document) -> None:
-            raise TypeError("this export runs where it is linked to")
+            raise TypeError("this export can run only in the linked document")
 
         self._add_elsewhere(link.space, link.export, read.export(export), [_SELF], self._type(link.value))
         return export
 
     def _export(self, name: str) -> Any:
-        """One of this document."""
+        """Return an export of this document."""
         if name not in self._manifest.exports:
             raise ValueError(f"there is no export {name!r}")
         if name not in self._body:
@@ -398,13 +402,13 @@ class DocumentClasses:
         return self._body[name]
 
     def _add_elsewhere(self, space: str, name: str, function: Any, taken: list[Taken], answers: Any) -> None:
-        """Put a function into the class of another space."""
+        """Add a stub function to the class of another space."""
         check_member(name, self._semantics)
         self._declare(function, f"-{space}.{name}", taken, answers)
         self._elsewhere.setdefault(space, {})[name] = function
 
     def _make_others(self) -> None:
-        """What an author in Python would import: the classes of other documents, with what is used of them."""
+        """Build the stub classes of other spaces, which a Python author would import."""
         for space, functions in self._elsewhere.items():
             other: Any = DocumentType(f"-{space}", (Document,), {"__module__": self._module, **functions}, space=space)
             self._others[other.__name__] = other
@@ -419,7 +423,7 @@ class DocumentClasses:
                     check_member(each, self._semantics)
                 gate: Callable[..., bool] = anyone
                 if aggregate.gate != anyone.__name__:
-                    conditions = {GATE: parse_condition(aggregate.gate, (), ())}  # it is asked about no document
+                    conditions = {GATE: parse_condition(aggregate.gate, (), ())}  # evaluated without a document
                     lines = {GATE: line_of(("aggregates", name))}
                     gate = read.gate(policies_of(conditions, filename, lines, self._semantics)[GATE])
                 self.aggregates[name] = aggregate_class(name, aggregate, self._export(aggregate.source), gate, self._module)
@@ -433,15 +437,15 @@ class DocumentClasses:
         args: Mapping[str, str | declared.Argument],
         result: str = "None",
     ) -> None:
-        """A function that may write: `(self, ctx, ...)`."""
+        """Add a write handler with the signature `(self, ctx, ...)`."""
         place = _place_of(do, name)
         with self._at(*place):
             if not 0 <= handler.ids <= declared.IDS_MAX:
-                raise ValueError(f"a handler gets at most {declared.IDS_MAX} ids")
+                raise ValueError(f"at most {declared.IDS_MAX} ids are allowed per handler")
             old = handler.before if isinstance(handler, declared.Upgrade) else None
             function, taken, answers = self._function(do, name, handler, args, result)
             if handler.ids and isinstance(function, ProgramFunction):
-                raise ValueError("a program makes ids of its random numbers: leave out `ids`")
+                raise ValueError("a JavaScript program generates its own ids: omit `ids`")
             function.ids, function.before = handler.ids, old or ()
             if do in ("alarm", "answer"):
                 self.declared.functions[name] = function
@@ -469,12 +473,12 @@ class DocumentClasses:
         name: str = "",
         who: bool = False,
     ) -> None:
-        """A function that only reads: `(self, ...)`, or `(self, who, ...)`."""
+        """Add a read-only function with the signature `(self, ...)` or `(self, who, ...)`."""
         place = _place_of(do, name)
         with self._at(*place):
             function, taken, answers = self._function(do, name, entry, args, result)
             if any(one.row == "who" for one in function.reads) and not who:
-                raise ValueError('it is the same for all viewers, and so has no `who`: write "who": true')
+                raise ValueError('a function that is shared by all viewers cannot read `who`: write "who": true')
 
             def read_for(document: Document, who: Principal, **given: Any) -> Any:
                 return function.read(document, who, given)
@@ -483,18 +487,18 @@ class DocumentClasses:
                 return function.read(document, None, given)
 
             viewer = [Taken("who", _PLAIN, annotation=Principal)] if who else []
-            # The manifest says by "who" who looks, so no argument is taken for that.
+            # The manifest's "who" member declares the viewer. Keyword-only arguments cannot be mistaken for it.
             taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
             self._add(place, name, mark, read_for if who else read_for_all, [_SELF, *viewer, *taken], answers)
 
     def _function(
         self, do: Any, name: str, entry: declared.Function, args: Mapping[str, str | declared.Argument], result: str
     ) -> tuple[GuestFunction, list[Taken], Any]:
-        """What calls the module, its parameters, and the annotation of its result. Raises TypeError or ValueError."""
+        """Return a function's guest wrapper, its parameters and its return annotation. Raises TypeError or ValueError."""
         parameters, taken = self._parameters(do, args)
         is_program = isinstance(self.declared.guest, Program)
         if is_program and entry.reads:
-            raise ValueError("a program reads what it needs: leave out `reads`")
+            raise ValueError("a JavaScript program reads the state on demand: omit `reads`")
         reads = tuple(map(Read.parse, entry.reads))
         for asked in reads:
             if asked.field not in self._types:
@@ -523,7 +527,7 @@ class DocumentClasses:
         return made, taken, answers
 
     def _parameters(self, do: str, args: Mapping[str, str | declared.Argument]) -> tuple[tuple[Parameter, ...], list[Taken]]:
-        """Arguments, for calls and for the signature. Raises TypeError or ValueError."""
+        """Return the parameters, both for guest calls and for the Python signature. Raises TypeError or ValueError."""
         parameters: list[Parameter] = []
         taken: list[Taken] = []
         generic_maybe: Any = Maybe
@@ -531,7 +535,7 @@ class DocumentClasses:
         for arg, given in args.items():
             check_member(arg, self._semantics)
             if arg in reserved:
-                raise ValueError(f"an argument of this {do} cannot be called {arg}: choose another name")
+                raise ValueError(f"an argument of this {do} cannot be named {arg}: choose another name")
             one = declared.Argument(given) if isinstance(given, str) else given
             annotation: Any = self._type(one.type)
             kind = state_type(annotation, owner=Document)
@@ -543,9 +547,9 @@ class DocumentClasses:
         return tuple(parameters), taken
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
-        """Put a function into the class, under a name that no other attribute has."""
+        """Add a function to the class under a unique name."""
         if place[0] in ("routes", "links", "upgrades", "record_upgrades", "construct", "connect", "disconnect", "delete"):
-            name = "-".join(place)  # nobody calls it by its name, and authors cannot have such a one
+            name = "-".join(place)  # never called by name, so use one that cannot collide with an author's
             self.places[name] = place
         else:
             self._take_name(name or GATE, *place)
@@ -553,7 +557,7 @@ class DocumentClasses:
         self._body[name or GATE] = mark(function)
 
     def _declare(self, function: Any, qualname: str, taken: list[Taken], answers: Any) -> None:
-        """Let a function look as if an author had written it."""
+        """Give a generated function the name, signature and annotations of a handwritten one."""
         function.__name__, function.__qualname__ = qualname.partition(".")[2], qualname
         function.__module__ = self._module
         function.__signature__ = Signature(taken, return_annotation=answers)
@@ -577,14 +581,14 @@ def _field_of(given: str | declared.Field) -> declared.Field:
 
 
 def _entry_of(kind: StateType) -> StateType | None:
-    """What a table, a dictionary or a list holds."""
+    """The element type of a table, dictionary or list."""
     if isinstance(kind, TableType):
         return kind.row
     return kind.value if isinstance(kind, DictType) else kind.item if isinstance(kind, ListType) else None
 
 
 def _default(given: declared.Argument, kind: StateType) -> Any:
-    """The value of a default. Raises TypeError or ValueError if it is not of the type."""
+    """Decode a default value. Raises TypeError or ValueError if it does not match the type."""
     return ABSENT if given.default is UNSET else kind.from_json(given.default)
 
 

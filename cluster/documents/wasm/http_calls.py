@@ -1,4 +1,4 @@
-"""HTTP requests as a module gets them, and responses as it answers them. docs/authoring/wasm.md has the members of both."""
+"""The JSON encoding of HTTP requests and responses for WebAssembly guests. docs/authoring/wasm.md lists the members."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import StateType
 
 FORM: Final = "form"
-"""Instead of a type: the body is the form of a page."""
+"""The value of a route's `body` that selects an HTML form instead of a JSON type."""
 
 
 class _Answered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """See Response."""
+    """An HTTP response as a guest encodes it. The fields are those of Response."""
 
     body: str = ""
     status: int = 200
@@ -24,7 +24,7 @@ class _Answered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ResponseType(StateType):
-    """The result of a handler that names none: a whole response."""
+    """The result type of a guest's HTTP handler that declares none, and so returns a complete response."""
 
     __slots__ = ()
 
@@ -41,8 +41,10 @@ RESPONSE: Final = ResponseType("Response")
 
 
 def body_reader(body: str, annotation: Any, kind: StateType | None) -> Callable[[Request], Any]:
-    """What gives the body of a request as JSON, and raises BadRequest if it does not fit. body: as the manifest has it: a type,
-    `form`, or nothing for text. annotation, kind: of the type.
+    """Return a function that decodes a request's body to JSON and raises BadRequest if the body is invalid.
+
+    body: the route's `body` in the manifest: a type, `form`, or empty for text.
+    annotation, kind: that type as a Python annotation and as a StateType.
     """
     if body == FORM:
         return Request.form
@@ -52,7 +54,7 @@ def body_reader(body: str, annotation: Any, kind: StateType | None) -> Callable[
 
 
 def request_json(request: Request, body_of: Callable[[Request], Any]) -> dict[str, Any]:
-    """The member `http` of a call."""
+    """Build the `http` member of a guest's request."""
     return {
         "method": request.method,
         "path": request.path,

@@ -1,8 +1,8 @@
-"""Loads a bundle whose entry is a manifest. For the loader it looks like a bundle of Python modules that were executed.
+"""Loads a bundle whose entry point is a manifest, and presents it to the loader like a bundle of executed Python modules.
 
-The classes are in one module, which has the manifest's name. So tests import them: `from document import Auction, Closed`.
+The classes are placed in one module named after the manifest, so tests can import them: `from document import Auction, Closed`.
 
-Compiling the module of WebAssembly can take long, so a node does it beforehand, elsewhere: see `CompiledManifest`.
+Compiling a WebAssembly module can be slow, so a node does it in advance in the background (see `CompiledManifest`).
 """
 
 from __future__ import annotations
@@ -36,16 +36,19 @@ from cluster.errors import InvalidBundle
 from cluster.text_files import text_of
 
 CODE: Final = "manifest"
-"""Of all findings about manifests."""
+"""The code of all findings about manifests."""
 _HOW: Final = "see docs/authoring/wasm.md"
 _HOW_IN_TYPESCRIPT: Final = "see docs/authoring/typescript.md"
 _ADVISED_IN_TYPESCRIPT: Final = ("construct", "on-missing", "upgrade")
-"""Rules of classes whose advice also helps there, as deploy/spelling.py spells it."""
+"""The class rules whose advice also applies to TypeScript, once deploy/spelling.py has translated it."""
 
 
 @dataclass(frozen=True, slots=True)
 class CompiledManifest:
-    """A bundle with a manifest whose module is compiled. guest: None if the manifest names no module that is there."""
+    """A WebAssembly document's bundle together with its compiled module.
+
+    guest: the compiled module, or None if the bundle does not contain the module that the manifest names.
+    """
 
     bundle: Bundle
     code_hash: bytes
@@ -53,7 +56,10 @@ class CompiledManifest:
 
 
 class ManifestModule:
-    """The module with the classes of a manifest. See BundleModules, which has the same attributes."""
+    """The synthetic Python module that holds the classes generated from a manifest.
+
+    It has the same interface as BundleModules.
+    """
 
     def __init__(self, bundle: Bundle, code_hash: bytes, origins: Mapping[str, str]) -> None:
         self.path = bundle.manifest
@@ -63,14 +69,14 @@ class ManifestModule:
         self.places: dict[str, Place] = {}
         self._is_authors = self.path in origins
         self._written = SourceMap.beside(self.path, dict(bundle.files))
-        """Of a manifest that was generated: where its lines come from."""
+        """The manifest's source map, if the manifest was generated."""
         self.is_generated = self._written is not None
         self.text = ""
         self.module = ModuleType(f"{self.namespace}.{self.path.removesuffix('.json')}")
         self.module.__file__ = self.filename
 
     def register(self, text: str) -> None:
-        """Let imports find the module, and tracebacks its lines."""
+        """Register the module for imports, and its text for tracebacks."""
         self.text = text
         root = ModuleType(self.namespace)
         root.__path__ = []
@@ -79,7 +85,7 @@ class ManifestModule:
         linecache.cache[self.filename] = (len(text), None, text.splitlines(keepends=True), self.filename)
 
     def line_of(self, place: Place) -> int:
-        """The line at which the manifest has a member."""
+        """Return the line number of a member in the manifest."""
         at = 0
         for name in place:
             found = re.compile(rf"{re.escape(json.dumps(name, ensure_ascii=False))}\s*:").search(self.text, at)
@@ -89,20 +95,20 @@ class ManifestModule:
         return 1 + self.text.count("\n", 0, at)
 
     def place_of(self, owner: type, member: str) -> tuple[str, int]:
-        """The file, and the line of a member of the document class or of a record."""
+        """Return the file and line that declare a member of the document class or a record."""
         if issubclass(owner, Record):
             return self._author_place(("records", owner.__name__))
         return self._author_place(self.places.get(member, ("document",)))
 
     def _author_place(self, place: Place) -> tuple[str, int]:
-        """Where the author has written a member, or else what is around it."""
+        """Return the original source location of a member, or else of the nearest preceding line that has one."""
         line = self.line_of(place)
         written = self._written
         found = None if written is None else next(filter(None, map(written.place, range(line, 0, -1))), None)
         return (self.path, line) if found is None else (found.source, found.line)
 
     def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
-        """A finding about a member of the manifest. Who has not written that is not sent to its page of the manual."""
+        """Build a finding about a member of the manifest. For a generated manifest, it links to the TypeScript guide."""
         instead = instead or (_HOW_IN_TYPESCRIPT if self.is_generated else _HOW)
         reason = f"{'.'.join(place)}: {reason}" if place else reason
         return spelt(Finding(*self._author_place(place), CODE, reason, instead), self.text)
@@ -116,8 +122,9 @@ class ManifestModule:
 
 
 def module_of(bundle: Bundle) -> tuple[str, bytes]:
-    """Path and bytes of the module that a manifest names. Both are empty if there is none, which is a finding later. Raises
-    InvalidBundle if it cannot be unpacked.
+    """Return the path and content of the module that a manifest names. Raises InvalidBundle if it cannot be decompressed.
+
+    Both are empty if the module is missing, which is reported later.
     """
     files = dict(bundle.files)
     try:
@@ -132,7 +139,7 @@ def module_of(bundle: Bundle) -> tuple[str, bytes]:
 
 
 def compile_manifest(bundle: Bundle, code_hash: bytes) -> CompiledManifest:
-    """Compile the module of a manifest here and now. Raises InvalidBundle."""
+    """Compile a manifest's module synchronously. Raises InvalidBundle."""
     path, module = module_of(bundle)
     try:
         return CompiledManifest(bundle, code_hash, compile_module(module, bundle.format) if module else None)
@@ -141,12 +148,15 @@ def compile_manifest(bundle: Bundle, code_hash: bytes) -> CompiledManifest:
 
 
 def unfit(path: str, error: UnfitModule) -> InvalidBundle:
-    """Why a bundle with this module is refused."""
+    """Build the error that rejects a bundle because of an invalid module."""
     return invalid([Finding(path, 1, "module", str(error), _HOW)])
 
 
 def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[ManifestModule, Declaration]:
-    """Make the classes that a manifest declares. Raises InvalidBundle with every finding; nothing stays registered then."""
+    """Build the classes that a manifest declares.
+
+    On error, unregisters the module and raises InvalidBundle with all findings.
+    """
     bundle, code_hash = given.bundle, given.code_hash
     module = ManifestModule(bundle, code_hash, origins)
     try:
@@ -155,7 +165,7 @@ def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[
         members = json.loads(text)
     except json.JSONDecodeError as error:
         module.discard()
-        raise invalid([Finding(module.path, error.lineno, CODE, f"this is no JSON: {error.msg}", "correct it")]) from None
+        raise invalid([Finding(module.path, error.lineno, CODE, f"invalid JSON: {error.msg}", "correct it")]) from None
     except (ValueError, RecursionError) as error:
         module.discard()
         raise invalid([module.finding((), str(error))]) from None
@@ -167,7 +177,7 @@ def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[
 
 
 def _manifest(module: ManifestModule, members: object) -> Manifest:
-    """What a file says, member by member. Raises InvalidBundle."""
+    """Convert decoded JSON to a Manifest. Raises InvalidBundle."""
     try:
         return msgspec.convert(members, Manifest)
     except msgspec.ValidationError as error:
@@ -176,7 +186,10 @@ def _manifest(module: ManifestModule, members: object) -> Manifest:
 
 
 def _misfits(members: object) -> Iterator[tuple[Place, str]]:
-    """Every member that has a wrong form, with its place. msgspec tells of the first alone, and not which message it is in."""
+    """Yield every malformed member with its location.
+
+    msgspec reports only the first, and omits dictionary keys from its path.
+    """
     needed: dict[str, Any] = {"document": "", "module": "", "gate": ""}
     for name, value in members.items() if isinstance(members, dict) else ():
         has_parts = isinstance(value, dict) and name in Manifest.__struct_fields__
@@ -191,10 +204,10 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     bundle, guest = given.bundle, given.guest
     named = bundle.entry.partition(":")[2]
     if named and named != manifest.document:
-        raise invalid([module.finding(("document",), f"it is {manifest.document}, not {named}")])
+        raise invalid([module.finding(("document",), f"the manifest declares {manifest.document}, not {named}")])
     if guest is None:
-        reason = f"there is no file {manifest.module!r} beside the manifest"
-        raise invalid([module.finding(("module",), reason, "moot wasm build makes it from its source")])
+        reason = f"there is no file {manifest.module!r} in the manifest's directory"
+        raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
     found = DocumentClasses(manifest, guest, module.module.__name__, module.filename, module.line_of, bundle.format)
     if found.findings:
         raise invalid([module.finding(*finding) for finding in found.findings])
@@ -216,7 +229,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
 
 
 def _place_of(where: object, found: DocumentClasses) -> Place:
-    """Where the manifest declares what a finding about the class is about."""
+    """Map a finding about the generated class to a location in the manifest."""
     owner = where[0] if isinstance(where, tuple) else where
     if isinstance(owner, type) and owner in found.aggregates.values():
         return "aggregates", owner.__name__

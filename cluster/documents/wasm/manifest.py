@@ -1,6 +1,6 @@
-"""The members of a manifest, as msgspec reads them. docs/authoring/wasm.md explains each.
+"""The schema of a manifest, as msgspec structs. docs/authoring/wasm.md explains each member.
 
-Types are texts, spelt as in docs/authoring/state.md. Nothing here looks at what they say.
+Types are strings in the syntax of docs/authoring/state.md. This module does not parse them.
 """
 
 from __future__ import annotations
@@ -11,34 +11,41 @@ from msgspec import UNSET, Struct
 
 IDS_MAX: Final = 16
 SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades", "aggregates")
-"""Members that nodes of older releases do not know."""
+"""The members that require bundle format 3."""
 
 
 class Argument(Struct, frozen=True, forbid_unknown_fields=True):
-    """A parameter with a default, as JSON. One without is only its type."""
+    """A manifest entry for a parameter with a JSON default. A parameter without a default can be written as just its type."""
 
     type: str
     default: Any = UNSET
 
 
 class RecordField(Argument, frozen=True, forbid_unknown_fields=True):
-    """A field of a record. was: its name in the previous version."""
+    """A manifest entry for a field of a record.
+
+    was: its name in the previous version.
+    """
 
     visible: Literal["public", "private"] = "public"
     was: str | None = None
 
 
 class Refusal(Struct, frozen=True, forbid_unknown_fields=True):
-    """A refusal that tells its caller more than a text. fields: their types."""
+    """A manifest entry for a refusal that carries data in addition to its message.
+
+    fields: the type of each field.
+    """
 
     text: str
     fields: dict[str, str] = {}
 
 
 class Field(Argument, frozen=True, forbid_unknown_fields=True):
-    """A field of the document. See FieldOptions.
+    """A manifest entry for a field of the document. See FieldOptions.
 
-    visible: public, private, or the name of a policy. latest: the rows that a window of a table shows.
+    visible: `public`, `private`, or the name of a policy.
+    latest: the number of rows in a table's window.
     """
 
     visible: str = "private"
@@ -50,42 +57,54 @@ class Field(Argument, frozen=True, forbid_unknown_fields=True):
 
 
 class Function(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A function of the module.
+    """A manifest entry for a function of the module.
 
-    reads: the fields that it is given. `bids[who]` and `bids[args.name]` give one row or entry.
+    reads: the fields that it receives. `bids[who]` and `bids[args.name]` select one row or entry.
     """
 
     reads: tuple[str, ...] = ()
 
 
 class Handler(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A function that may write. ids: how many new ids it is given."""
+    """A manifest entry for a write handler.
+
+    ids: the number of new ids that it receives.
+    """
 
     ids: int = 0
 
 
 class Construct(Handler, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The constructor, and alarms."""
+    """A manifest entry for a write handler with arguments, such as the constructor or an alarm handler."""
 
     args: dict[str, str | Argument] = {}
 
 
 class Message(Construct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """allow: the name of the policy that is asked after the gate."""
+    """A manifest entry for a message handler.
+
+    allow: the name of the policy that is checked after the gate.
+    """
 
     result: str = "None"
     allow: str | None = None
 
 
 class Answer(Handler, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Takes the answer to an ask. value: its type."""
+    """A manifest entry for a handler that receives the answer to an ask.
+
+    value: the answer's type.
+    """
 
     value: str
     result: str = "None"
 
 
 class View(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """who: whether each viewer has a view of its own."""
+    """A manifest entry for a computed view.
+
+    who: whether the result depends on the viewer.
+    """
 
     result: str
     args: dict[str, str | Argument] = {}
@@ -93,17 +112,22 @@ class View(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Export(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A value for other documents. to: the name of the policy that opens it."""
+    """A manifest entry for a value that is published to other documents.
+
+    to: the name of the policy that controls access to it.
+    """
 
     result: str
     to: str | None = None
 
 
 class Link(Struct, frozen=True, forbid_unknown_fields=True):
-    """Follows an export of other documents. The program says of which ones.
+    """A manifest entry for a subscription to the export of other documents. The program computes their keys.
 
-    space: empty for the document's own class. value: the type of what another class exports. many: whether there are several
-    keys. told: whether a handler is told of news.
+    space: their space, or empty for the document's own class.
+    value: the type of the export, if it belongs to another class.
+    many: whether the link has several keys.
+    told: whether a handler is called for each update.
     """
 
     export: str
@@ -114,17 +138,21 @@ class Link(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Presence(Struct, frozen=True, forbid_unknown_fields=True):
-    """What connections show each other. value: a record. to: the name of the policy for those who see it."""
+    """A manifest entry for presence data, which a document's connections share with each other.
+
+    value: a record type.
+    to: the name of the policy that selects who sees it.
+    """
 
     value: str
     to: str | None = None
 
 
 class Route(Construct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Answers the HTTP requests at a path. GET only reads.
+    """A manifest entry for the HTTP handler at a path. GET handlers are read-only.
 
-    body: the type of its JSON, or `form`; it is text if neither is said. result: the type of the JSON that is answered, or
-    empty for a whole response.
+    body: the type of the request's JSON body, `form`, or empty for text.
+    result: the type of the response's JSON body, or empty if the handler returns a complete response.
     """
 
     path: str
@@ -135,58 +163,67 @@ class Route(Construct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Upgrade(Handler, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """before: the old fields that it is given."""
+    """A manifest entry for an upgrade hook.
+
+    before: the old fields that it receives.
+    """
 
     before: tuple[str, ...] = ()
 
 
 class Measure(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag=str.lower):
-    """What an aggregate says of all documents. Each kind has the parameters of its function in `measure`."""
+    """A manifest entry for one statistic of an aggregate. Each subclass has the parameters of its function in `measure`."""
 
 
 class Count(Measure, frozen=True):
-    """How many documents there are."""
+    """An aggregate measure that counts the documents."""
 
 
 class _OfField(Measure, frozen=True):
+    """The base of the aggregate measures that are computed over the exported field `by`."""
+
     by: str = ""
     disclose: bool = False
 
 
 class Sum(_OfField, frozen=True):
-    """The sum of a field."""
+    """An aggregate measure that sums a field over all documents."""
 
 
 class Min(_OfField, frozen=True):
-    """Its lowest value."""
+    """An aggregate measure that finds the minimum of a field over all documents."""
 
 
 class Max(_OfField, frozen=True):
-    """Its highest value."""
+    """An aggregate measure that finds the maximum of a field over all documents."""
 
 
 class Top(_OfField, frozen=True, kw_only=True):
-    """The documents with its highest values."""
+    """An aggregate measure that lists the documents with the highest (or lowest) values of a field."""
 
     most: int
     lowest: bool = False
 
 
 class Group(_OfField, frozen=True):
-    """A measure for each of its values."""
+    """An aggregate measure that groups documents by a field and computes a count or sum for each group."""
 
     of: Count | Sum = Count()
 
 
 class Index(Measure, frozen=True):
-    """All documents, in the order of some fields."""
+    """An aggregate measure that lists all documents, ordered by the given fields."""
 
     by: tuple[str, ...] = ()
     of: str = ""
 
 
 class Aggregate(Struct, frozen=True, forbid_unknown_fields=True):
-    """Adds up what all documents export. source: the name of the export. gate: `anyone`, or a condition about `who`."""
+    """A manifest entry for a query that combines the exports of all documents in a space.
+
+    source: the name of the export.
+    gate: `anyone`, or a condition on `who`.
+    """
 
     source: str
     gate: str
@@ -194,8 +231,13 @@ class Aggregate(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
-    """document: the name of the class. module: the file beside the manifest. listing: who may list all documents. page: the
-    file in `static/` that everybody is shown. space: where others find its documents, if not under the name of the class.
+    """The declaration of a WebAssembly document type, as parsed from `document.json`.
+
+    document: the name of the class.
+    module: the module's file, in the manifest's directory.
+    listing: the condition for listing all documents.
+    page: the public page in `static/`.
+    space: the space in which other documents address this type, if it differs from the class name.
     """
 
     document: str
@@ -223,9 +265,9 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     routes: dict[str, Route] = {}
     upgrades: dict[str, Upgrade] = {}
     record_upgrades: dict[str, Upgrade] = {}
-    """By the version that they start from and the record that they make: `1 Order`."""
+    """Keyed by the old version and the record to produce, such as `1 Order`."""
     sends: dict[str, dict[str, dict[str, str | Argument]]] = {}
-    """Messages of other documents: their arguments, by space and name."""
+    """The arguments of the messages that are sent to other document classes, by space and name."""
     connect: Handler | None = None
     disconnect: Handler | None = None
     delete: Handler | None = None

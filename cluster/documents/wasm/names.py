@@ -1,4 +1,4 @@
-"""Names in a manifest. Its classes are made in Python, but its author may write another language, and say `pass` or `from`."""
+"""Validates the names in a manifest. They become Python names, but other languages allow keywords such as `pass` or `from`."""
 
 from __future__ import annotations
 
@@ -8,26 +8,29 @@ from inspect import Parameter
 from typing import Any, Final
 
 WORDS: Final = frozenset(word for word in keyword.kwlist if word.islower())
-"""Those that Python has for itself, and that fields, functions and arguments may be called all the same."""
+"""The Python keywords that are nevertheless allowed as names of fields, functions and arguments."""
 
 
 def check_name(name: str) -> None:
-    """Raise ValueError unless source in Python can have this name."""
-    is_itself = unicodedata.normalize("NFKC", name) == name  # Python reads some letters as others
+    """Raise ValueError unless `name` is a public Python identifier."""
+    is_itself = unicodedata.normalize("NFKC", name) == name  # Python normalizes identifiers to NFKC
     if not name.isidentifier() or not is_itself or name.startswith("_"):
-        raise ValueError(f"{name!r} is no name: begin with a letter, and use letters, digits and _")
+        raise ValueError(f"{name!r} is not a valid name: start with a letter, and use letters, digits and _")
     if keyword.iskeyword(name):
-        raise ValueError(f"{name!r} is no name here, because Python has this word for itself: choose another one")
+        raise ValueError(f"{name!r} is a Python keyword: choose another name")
 
 
 def check_member(name: str, semantics: int) -> None:
-    """The same for names that Python can also give as texts. semantics: the format of the bundle."""
+    """Like `check_name`, but allows keywords from format 3 on, because members can be accessed by string.
+
+    semantics: the bundle's format.
+    """
     if name not in WORDS or semantics < 3:
         check_name(name)
 
 
 class Argument(Parameter):
-    """A parameter of a signature, which may be called like one of WORDS."""
+    """An `inspect.Parameter` whose name may be a Python keyword."""
 
     __slots__ = ("_called",)
 
@@ -37,5 +40,5 @@ class Argument(Parameter):
 
     @property
     def name(self) -> str:
-        """As the manifest has it."""
+        """The name as written in the manifest."""
         return self._called

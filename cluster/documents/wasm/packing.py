@@ -1,6 +1,6 @@
-"""Compresses the large modules of a bundle: those with an interpreter in them. Others stay as they are.
+"""Compresses the large modules in a bundle, which are typically those that embed an interpreter.
 
-Unpacked they are again what the author built, on every machine, whichever release of the compressor made the bundle.
+Decompression yields the original bytes on every machine, regardless of the compressor's version.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from cluster.documents.wasm.guest import UnfitModule
 
 PACKED_BYTES_MIN: Final = 128 * 1024
 MODULE_BYTES_MAX: Final = 32 * 1024 * 1024
-"""Of a module as it was built."""
+"""The maximum uncompressed size of a module."""
 LEVEL: Final = 6
-"""Of zstandard. Python's 18 MB become 5.4 in a third of a second; the highest levels save another tenth for many seconds."""
+"""The zstandard level. Python's 18 MB shrink to 5.4 MB in 0.3 s; the highest levels save another 10% but take many seconds."""
 
 
 def packed(module: bytes) -> bytes:
-    """The module as it is in a bundle."""
+    """Compress a module for storage in a bundle, if it is large."""
     return zstd.compressor(LEVEL)(module) if len(module) >= PACKED_BYTES_MIN else module
 
 
 def unpacked(module: bytes) -> bytes:
-    """The module as it was built. Raises UnfitModule."""
+    """Decompress a module, if it is compressed. Raises UnfitModule."""
     if not module.startswith(zstd.MAGIC):
         return module
     try:
         return zstd.decompress(module, MODULE_BYTES_MAX, allow_extra_data=False)
     except zstd.FrameTooLarge:
-        raise UnfitModule(f"it has at most {MODULE_BYTES_MAX >> 20} MiB") from None
+        raise UnfitModule(f"the module must be at most {MODULE_BYTES_MAX >> 20} MiB") from None
     except zstd.InvalidFrame as error:
-        raise UnfitModule(f"it cannot be unpacked: {error}") from None
+        raise UnfitModule(f"cannot decompress the module: {error}") from None

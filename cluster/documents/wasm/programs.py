@@ -1,7 +1,7 @@
-"""The functions of a program. They read the document's state while they run, so nobody has to declare what they will need.
+"""Handler calls for JavaScript programs. They read the state on demand, so they need not declare their reads in advance.
 
-Invariant: a read changes nothing here, and what it costs follows from what it gives. It is paid with the fuel of the call,
-because a node may run a call twice to compare the ends (cluster/wasm/kept.py).
+Invariant: a read has no side effects on the host, and its cost depends only on its result. It is charged to the call's fuel,
+because a node may run a call twice to compare the outcomes (cluster/wasm/kept.py).
 """
 
 from __future__ import annotations
@@ -21,32 +21,32 @@ from cluster.documents.wasm.calls import GuestFunction, entry_types, random_digi
 from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, Ended, Unreadable
 
 READ_STEPS: Final = 16
-"""For a read that gives nothing."""
+"""The fixed cost of a read."""
 KEYS_STEPS_MAX: Final = 40_000
-"""For saying which documents a link means. The interpreter needs more than Python to take all keys from the rows of a table."""
+"""The step budget for computing a link's keys. The interpreter needs more steps than Python to collect them from a table."""
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
     ("", "random"): lambda ctx: random_digits(ctx._moot_invocation.seed),
     ("", "refused"): lambda ctx: ctx.refused,
     ("", "key"): lambda ctx: ctx.key,
 }
-"""Reads of no field. They give a command what few need: the random digits that other modules have in their request, why an
-answer is missing, and the document's own key.
+"""Pseudo-fields for rarely needed inputs: the random digits that other modules receive in their request, the reason for a
+missing answer, and the document's key.
 """
 
 
 class ProgramFunction(GuestFunction):
-    """One function of a program. See GuestFunction."""
+    """The host's wrapper for one function of a JavaScript program, which reads the state on demand."""
 
     __slots__ = ()
     fuel_per_step: ClassVar[int] = PROGRAM_FUEL_PER_STEP
     record_steps: ClassVar[int] = 4_000
 
     def _add_state(self, request: dict[str, Any], document: Document, args: dict[str, Any], who: str) -> None:
-        """Programs read it while they run."""
+        """Do nothing, because programs read the state on demand."""
 
     def _add_chance(self, request: dict[str, Any], ctx: Command) -> None:
-        """Programs ask for it, by `ASKED`."""
+        """Do nothing, because programs read random digits on demand (see `ASKED`)."""
 
     def _run(self, request: bytes, fuel: int, document: Document, ctx: Command | None) -> Ended:
         def read(field: str, key: str) -> tuple[bytes, int]:
@@ -58,17 +58,17 @@ class ProgramFunction(GuestFunction):
             METER.steps_left = steps_left
             return told, steps * PROGRAM_FUEL_PER_STEP
 
-        program: Any = self.declared.guest  # others have a GuestFunction
+        program: Any = self.declared.guest  # always a Program, because other guests use GuestFunction
         return program.call(request, fuel, read)  # type: ignore[no-any-return]
 
     def _read(self, document: Document, name: str, key: str) -> bytes:
-        """The JSON of a field, of one of its rows or entries, or of what a link has. Raises Unreadable or Exhausted."""
+        """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted."""
         kind = self.declared.fields.get(name)
         if kind is None:
             return _arrived(document, name, key)
         try:
             value = document._moot_root.get(name)
-        except AttributeError:  # while the document is created or upgraded
+        except AttributeError:  # unset during creation or an upgrade
             return b""
         if key:
             try:
@@ -81,12 +81,12 @@ class ProgramFunction(GuestFunction):
         size = kind.size(value)
         if size > READ_BYTES_MAX:
             METER.exhaust("read")
-        if size // ITEMS_PER_STEP > METER.steps_left:  # a small budget does not get the work first
+        if size // ITEMS_PER_STEP > METER.steps_left:  # check the budget before doing the work
             METER.exhaust("steps")
         return canonical_json.encode(kind.to_json(value))
 
     def _check(self, patch: list[dict[str, Any]]) -> None:
-        """Programs may put rows. Only the budget limits how many they write: the steps of each one pay for all its work."""
+        """Validate a patch, allowing `put`. Only the step budget limits row writes, because each is charged its full cost."""
         rows = sum(self._is_row(operation.get("path")) for operation in patch) if len(patch) > OPERATIONS_MAX else 0
         check_operations(patch, puts=True, most=OPERATIONS_MAX + rows)
 
@@ -96,7 +96,7 @@ class ProgramFunction(GuestFunction):
 
 
 def _arrived(document: Document, name: str, key: str) -> bytes:
-    """What a link has of one document. The program computes the key, because only it knows what its handler has changed."""
+    """Return a link's value for one key. The program computes the key, because the host has not seen its pending writes."""
     link = vars(type(document)).get(name)
     if not isinstance(link, Linked):
         raise Unreadable(f"there is no field {name!r}")

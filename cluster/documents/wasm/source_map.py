@@ -1,6 +1,6 @@
-"""Leads from places in generated files to the author's, by the source maps that bundlers write (ECMA-426).
+"""Maps locations in generated files to the original source, using the source maps that bundlers write (ECMA-426).
 
-A map is beside its file: `tally.js.map` for `tally.js`. It says which sources are those of libraries, and these are left out.
+A map is stored next to its file: `tally.js.map` for `tally.js`. Sources that it marks as library code are omitted.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from typing import Final, NamedTuple
 import msgspec
 
 MAP: Final = ".map"
-"""Ends the names of source maps."""
+"""The file name suffix of source maps."""
 MAP_BYTES_MAX: Final = 512 * 1024
-"""A node reads a map when a program fails for the first time, and nothing else runs meanwhile."""
+"""The maximum size of a map. A node parses it synchronously when a program first fails, which blocks other work."""
 BUILD: Final = "build"
-"""The folder of a project with its generated files."""
+"""The project directory that contains generated files."""
 _DIGITS: Final = {
     ord(digit): value for value, digit in enumerate("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/")
 }
 _FRAME: Final = re.compile(r"^(?P<function> *at .*?)\(?<input>:(?P<line>\d+):(?P<column>\d+)\)?$")
-"""A line of a trace of QuickJS, which knows the program under no other name."""
+"""Matches a QuickJS stack frame. QuickJS always names the program `<input>`."""
 
 
 class Place(NamedTuple):
-    """A place in a source. column: from 1 on, like lines."""
+    """A location in a source file. Lines and columns are 1-based."""
 
     source: str
     line: int
@@ -36,16 +36,18 @@ class Place(NamedTuple):
 
 
 class _Wire(msgspec.Struct, frozen=True, rename="camel"):
+    """The members of a source map's JSON that are needed to resolve locations."""
+
     sources: list[str | None]
     mappings: str
     ignore_list: list[int] = []
 
 
 class SourceMap:
-    """One map. Sources are named by their path from the folder above the generated file, as `build/` is one of the project."""
+    """A parsed source map. Source paths are relative to the project directory, which is the parent of `build/`."""
 
     def __init__(self, data: bytes) -> None:
-        """Raises ValueError or LookupError for what is no source map."""
+        """Parse a source map. Raises ValueError or LookupError if it is invalid."""
         wire = msgspec.json.decode(data, type=_Wire)
         self._ignored = frozenset(wire.ignore_list)
         self._sources = [normpath(f"{BUILD}/{source}") for source in wire.sources]
@@ -53,7 +55,7 @@ class SourceMap:
 
     @classmethod
     def beside(cls, path: str, files: Mapping[str, bytes]) -> SourceMap | None:
-        """The map of a file of a bundle. None if there is none that can be read in a moment."""
+        """Load the map of a file in a bundle. Returns None if it is missing, invalid or too large."""
         data = files.get(f"{path}{MAP}", b"")
         try:
             return cls(data) if len(data) <= MAP_BYTES_MAX else None
@@ -61,7 +63,7 @@ class SourceMap:
             return None
 
     def place(self, line: int, column: int = 1) -> Place | None:
-        """Where something was written. None if it was generated, or is a library's."""
+        """Return the original location of a position, or None for generated or library code."""
         marks = self._lines[line - 1] if 0 < line <= len(self._lines) else []
         at = bisect_right(marks, column - 1, key=lambda mark: mark[0]) - 1
         if at < 0 or marks[at][1] in self._ignored or not 0 <= marks[at][1] < len(self._sources):
@@ -70,7 +72,7 @@ class SourceMap:
         return Place(self._sources[source], found + 1, place + 1)
 
     def traced(self, text: str) -> str:
-        """A trace of the interpreter, with the author's frames alone."""
+        """Translate an interpreter stack trace, keeping only the frames in the author's code."""
         return "\n".join(self._trace(text))
 
     def _trace(self, text: str) -> Iterator[str]:
@@ -85,7 +87,7 @@ class SourceMap:
 
 
 def _lines(mappings: str) -> Iterator[list[tuple[int, int, int, int]]]:
-    """Of each generated line the marks: its column, and source, line and column there, from 0 on. Maps tell the differences."""
+    """Decode the delta-encoded mappings of each generated line to 0-based (column, source, source line, source column)."""
     source = line = column = 0
     for text in mappings.split(";"):
         at, marks = 0, []
@@ -98,9 +100,9 @@ def _lines(mappings: str) -> Iterator[list[tuple[int, int, int, int]]]:
         yield marks
 
 
-@lru_cache(4096)  # most segments are alike
+@lru_cache(4096)  # most segments repeat
 def _numbers(segment: str) -> list[int]:
-    """The numbers of a segment: five bits in each character, the lowest first, and the sign in the lowest bit."""
+    """Decode a Base64 VLQ segment: five bits per character, least significant first, with the sign in the lowest bit."""
     found, value, shift = [], 0, 0
     for character in segment.encode():
         digit = _DIGITS[character]

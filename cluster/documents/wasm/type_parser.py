@@ -1,7 +1,7 @@
-"""Reads types of a manifest: `Table[Bid]`, `dict[str, int]`, `Literal["new", "done"]`, `str | None`.
+"""Parses the types in a manifest: `Table[Bid]`, `dict[str, int]`, `Literal["new", "done"]`, `str | None`.
 
-They are spelt as in Python, and parsed by its parser, but never evaluated: only the names below, the manifest's records, and
-these ways to combine them are types. Whether state can hold a type is said by `state_type`.
+Types are parsed as Python expressions but never evaluated. They may use only the names below, the manifest's records, and the
+forms in these examples. `state_type` checks whether the state can store a type.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ TYPE_CHARACTERS_MAX: Final = 500
 
 
 def parse_type(text: str, records: Mapping[str, type]) -> Any:
-    """The type that a text names. Raises ValueError."""
+    """Parse a type expression. Raises ValueError."""
     if len(text) > TYPE_CHARACTERS_MAX:
-        raise ValueError(f"a type has at most {TYPE_CHARACTERS_MAX} characters")
+        raise ValueError(f"a type must be at most {TYPE_CHARACTERS_MAX} characters")
     try:
         tree = ast.parse(text.strip(), mode="eval").body
     except (SyntaxError, ValueError):
-        raise ValueError(f"{text!r} is no type") from None
+        raise ValueError(f"{text!r} is not a valid type") from None
     return _type_of(tree, {each.__name__: each for each in _PLAIN} | dict(records))
 
 
@@ -48,7 +48,7 @@ def _type_of(node: ast.expr, known: Mapping[str, Any]) -> Any:
             parts = inner.elts if isinstance(inner, ast.Tuple) else [inner]
             of = [... if isinstance(each, ast.Constant) and each.value is ... else _type_of(each, known) for each in parts]
             return _TAKING_OTHERS[name][tuple(of)]
-    raise ValueError(f"{ast.unparse(node)} is no type that is known here")
+    raise ValueError(f"{ast.unparse(node)} is not a known type")
 
 
 def _constant_of(node: ast.expr) -> object:
@@ -56,4 +56,4 @@ def _constant_of(node: ast.expr) -> object:
         value: object = ast.literal_eval(node)
         if type(value) in (str, int, bool):
             return value
-    raise ValueError(f"{ast.unparse(node)} is no text or number")
+    raise ValueError(f"{ast.unparse(node)} is not a str, int or bool literal")

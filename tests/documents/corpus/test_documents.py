@@ -455,7 +455,7 @@ def test_random_rows_and_members_are_drawn_as_from_a_list(stage: Callable[..., A
     """)
     drawn = [game.answer("draw") for _ in range(20)]
     assert [set(column) for column in zip(*drawn, strict=True)] == [set("abc")] * 5
-    assert game.run("mix").error.endswith("TypeError: Table keeps its order: shuffle a list of its items")
+    assert game.run("mix").error.endswith("TypeError: cannot shuffle this Table in place: shuffle a list of its items")
 
 
 SIZES = """

@@ -95,7 +95,7 @@ GO = "def go(self, ctx: Command) -> None: ..."
     ("body", "told"),
     [
         (f"@on.message\n@on.message\n{GO}", "decorators: @on.message is applied twice"),
-        (f"@on.http('/a')\n@on.http('/a')\n{GO}", "http-route: POST /a is taken by go already"),
+        (f"@on.http('/a')\n@on.http('/a')\n{GO}", "http-route: POST /a is already handled by go"),
         (f"@on.upgrade(since=1)\n@on.upgrade(since=1)\n{GO}", "upgrade: there are two upgrade hooks with since=1"),
         (f"@read.http('/a')\n@on.http('/a')\n{GO}", "decorators: @on.http and @read.http cannot decorate the same function"),
         (f"@plain\n@on.message\n{GO}", "decorators: another decorator of go hides"),

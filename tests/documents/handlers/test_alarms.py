@@ -323,16 +323,16 @@ def test_a_repeating_alarm_may_begin_at_a_time_of_day(clock: Stage, start: int, 
 @pytest.mark.parametrize(
     ("what", "said"),
     [
-        ("not an alarm", "an @on.alarm handler of this document is needed"),
-        ("no method", "an @on.alarm handler of this document is needed"),
+        ("not an alarm", "expected an @on.alarm handler"),
+        ("no method", "expected an @on.alarm handler"),
         ("argument", "n: expected int, got str"),
         ("missing", "ring requires the argument 'n'"),
         ("too many", "ring takes 2 arguments, 3 were given"),
-        ("naive", "a moment needs a time zone"),
-        ("too fast", "at most every 100 ms"),
+        ("naive", "time zone"),
+        ("too fast", "at least 100 ms"),
         ("made id", "does not begin with '#'"),
         ("long id", "has 1 to 128 bytes"),
-        ("not an answer", "an @on.answer handler of this document is needed"),
+        ("not an answer", "expected an @on.answer handler"),
         ("untyped", "cannot be stored"),
     ],
 )
@@ -348,7 +348,7 @@ def test_an_ask_whose_time_has_passed_ends_at_once_and_was_a_bug_in_older_code(c
     assert clock.instance.pending.due_ms == NOW
     clock.program.declaration.semantics = 2
     outcome = clock.run("wrong", what="no time")
-    assert (outcome.code, "longer than no time" in outcome.error) == (Code.FAILED, True)
+    assert (outcome.code, "must be positive" in outcome.error) == (Code.FAILED, True)
 
 
 @pytest.mark.parametrize(("do", "limit"), [("many", "alarms"), ("many asks", "asks")])

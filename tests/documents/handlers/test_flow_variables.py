@@ -15,7 +15,6 @@ NOW_MS = 1_700_000_000_000
 ANN = Principal("ann", "acme")
 REASONS = (
     "would be lost",
-    "cannot wait",
     "StoredTwice",
     "cannot be kept across an await",
     "the state has a copy",

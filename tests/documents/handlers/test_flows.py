@@ -305,7 +305,7 @@ def test_an_operator_sees_where_flows_wait_and_can_stop_one_without_its_code() -
     assert (flow.at, flow.by, flow.waits_for) == ("group.found", ANN, tuple(f"part {each.id}" for each in below))
     assert [each.at for each in below] == ["part.sleep"] * 3
     assert [each.due for each in below] == [flow.since + hours * HOUR for hours in (1, 2, 3)]
-    for id, why in ((below[0].id, f"{flow.id} waits for {below[0].id}"), ("#1.1", "no flow #1.1 waits")):
+    for id, why in ((below[0].id, f"{flow.id} awaits {below[0].id}"), ("#1.1", "no suspended flow #1.1")):
         with pytest.raises(InvalidPatch, match=why):
             stage.document.repair([{"op": "remove", "path": f"/-flows/{id}"}], reason="a test")
     stage.document.repair([{"op": "remove", "path": f"/-flows/{flow.id}"}], reason="a test")

@@ -136,4 +136,4 @@ def test_values_can_do_after_a_wait_what_they_could_before(
 def test_a_defaultdict_cannot_wait_because_it_holds_a_function(stage: Callable[..., Stage]) -> None:
     """It came back as a plain dictionary. Then the part behind the await failed at a new key, each time."""
     document = stage(source("groups = defaultdict(list)", "groups['a'].append(1)"))
-    assert "groups cannot wait: it is a defaultdict" in document.run("begin").error
+    assert "groups cannot be kept across an await: it is a defaultdict" in document.run("begin").error

@@ -115,8 +115,8 @@ def test_pages_are_those_of_a_sorted_list_while_documents_change(seed: int, monk
 @pytest.mark.parametrize(
     ("asked", "reason"),
     [
-        ({"where": {"price": 3}}, "ordered by closed, price, key: give closed to give price"),
-        ({"where": {"colour": 3}}, "ordered by closed, price, key: not by 'colour'"),
+        ({"where": {"price": 3}}, "ordered by closed, price, key: filtering by price also requires closed"),
+        ({"where": {"colour": 3}}, "ordered by closed, price, key: cannot filter by 'colour'"),
         ({"where": {"closed": "no"}}, "closed: expected bool, got str"),
         ({"where": {"closed": None}}, "closed: expected bool, got NoneType"),
         ({"start": 3}, "closed: expected bool, got int"),
@@ -125,9 +125,9 @@ def test_pages_are_those_of_a_sorted_list_while_documents_change(seed: int, monk
         ({"limit": 0}, "1 to 1000 documents, not 0"),
         ({"limit": "many"}, "Expected `int`"),
         ({"colour": 3}, "unknown field `colour`"),
-        ({"after": "no token"}, "`after` is of another question"),
-        ({"after": "Ä"}, "`after` is of another question"),
-        ({"after": "WzFd"}, "`after` is of another question"),
+        ({"after": "no token"}, "`after` is not a token"),
+        ({"after": "Ä"}, "`after` is not a token"),
+        ({"after": "WzFd"}, "`after` is not a token"),
     ],
 )
 def test_a_question_that_does_not_fit_is_refused_with_what_would(asked: dict[str, Any], reason: str) -> None:
@@ -161,9 +161,9 @@ def test_a_token_is_good_for_its_own_question_only() -> None:
     token = shards.page(LISTED, where={"closed": False}, limit=2)["next"]
     assert len(shards.page(LISTED, where={"closed": "false"}, limit=3, after=token)["rows"]) == 3
     for other in ({}, {"where": {"closed": True}}, {"where": {"closed": False}, "reverse": True}):
-        with pytest.raises(InvalidRequest, match="another question"):
+        with pytest.raises(InvalidRequest, match="`after` is not a token"):
             shards.page(LISTED, **other, after=token)
-    with pytest.raises(InvalidRequest, match="another question"):
+    with pytest.raises(InvalidRequest, match="`after` is not a token"):
         shards.page(MINE, "ann@acme", after=token)
 
 

@@ -149,7 +149,7 @@ def test_a_policy_that_says_neither_yes_nor_no_hides_the_field_and_is_an_error(s
     """)
     assert document.view() == {}
     (failure,) = document.instance.read_failures()
-    assert "a policy returns True or False, not" in failure.error
+    assert "must return True or False, not" in failure.error
 
 
 def test_what_a_row_held_while_it_was_hidden_is_in_no_patch(stage: Callable[..., Any]) -> None:

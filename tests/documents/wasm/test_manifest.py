@@ -40,11 +40,11 @@ def policy(condition: str) -> dict[str, Any]:
     ("changes", "told"),
     [
         ({"colour": "red"}, "unknown field `colour`"),
-        ({"document": "my auction"}, "document: 'my auction' is no name"),
-        ({"fields": {"None": "int"}}, "fields.None: 'None' is no name"),
-        ({"policies": MANIFEST["policies"] | {"if": "True"}}, "policies.if: 'if' is no name"),
-        (field("set[int]"), "fields.more: set[int] is no type that is known here"),
-        (field("__import__('os')"), "fields.more: __import__('os') is no type"),
+        ({"document": "my auction"}, "document: 'my auction' is not a valid name"),
+        ({"fields": {"None": "int"}}, "fields.None: 'None' is a Python keyword"),
+        ({"policies": MANIFEST["policies"] | {"if": "True"}}, "policies.if: 'if' is a Python keyword"),
+        (field("set[int]"), "fields.more: set[int] is not a known type"),
+        (field("__import__('os')"), "fields.more: __import__('os') is not a known type"),
         (field("int", default="one"), "fields.more: "),
         (field("int"), "field more has no default"),
         (field("int", default=1, visible="nobody"), "fields.more: there is no policy 'nobody'"),
@@ -62,29 +62,29 @@ def policy(condition: str) -> dict[str, Any]:
         ({"policies": MANIFEST["policies"] | {"gate": "self.closed"}, "gate": "gate"}, "policies.gate: the name gate is taken"),
         ({"presence": {"here": {"value": "int"}}}, "here does not specify a Record"),
         ({"presence": {"title": {"value": "Bid"}}}, "presence.title: the name title is taken"),
-        ({"links": {"other": {"export": "highest"}}}, "links.other: only programs in JavaScript"),
-        ({"record_upgrades": {"1 Offer": {}}}, "record_upgrades.1 Offer: they are named by the version"),
+        ({"links": {"other": {"export": "highest"}}}, "links.other: links are supported only in JavaScript"),
+        ({"record_upgrades": {"1 Offer": {}}}, "record_upgrades.1 Offer: the name must be the old version"),
         ({"record_upgrades": {"1 Bid": {}}}, "record_upgrades.1 Bid: cannot upgrade to version 1 from since=1"),
-        ({"messages": {"file": {"args": {"document": "str"}}}}, "cannot be called document"),
+        ({"messages": {"file": {"args": {"document": "str"}}}}, "cannot be named document"),
         ({"listing": "self.closed"}, "listing: self has no field 'closed'"),
         (
             {"listing": "anyone", "policies": MANIFEST["policies"] | {"listing": "self.closed"}},
             "listing: the name listing is taken",
         ),
-        ({"policies": MANIFEST["policies"] | {"\ufb01t": "self.closed"}}, "policies.\ufb01t: '\ufb01t' is no name"),
+        ({"policies": MANIFEST["policies"] | {"\ufb01t": "self.closed"}}, "policies.\ufb01t: '\ufb01t' is not a valid name"),
         (field("-" * 499 + "1"), "fields.more: maximum recursion depth exceeded"),
         ({"alarms": {"play": {}}}, "alarms.play: the name play is taken in messages: choose another one"),
         ({"messages": {"bid": {"reads": ["bid"]}}}, "messages.bid: there is no field 'bid'"),
         ({"messages": {"bid": {"reads": ["bids[args.who]"]}}}, "messages.bid: there is no args.who"),
-        ({"messages": {"bid": {"reads": ["title[who]"]}}}, "messages.bid: str has no entries that could be named"),
+        ({"messages": {"bid": {"reads": ["title[who]"]}}}, "messages.bid: str has no keyed entries"),
         ({"views": {"mine": {"result": "int", "reads": ["bids[who]"]}}}, 'write "who": true'),
-        ({"routes": {"page": {"path": "page"}}}, "routes.page: the path of an HTTP handler begins with /"),
-        ({"routes": {"page": {"path": "/{at}"}}}, "routes.page: the handler has no parameter at, and the path names it"),
+        ({"routes": {"page": {"path": "page"}}}, "routes.page: the path of an HTTP handler must start with /"),
+        ({"routes": {"page": {"path": "/{at}"}}}, "routes.page: invalid path parameters: the handler has no parameter at"),
         ({"routes": {"page": {"path": "/", "method": "HEAD"}}}, "Invalid enum value 'HEAD'"),
-        ({"routes": {"page": {"path": "/", "method": "PUT", "body": "Bids"}}}, "routes.page: Bids is no type"),
+        ({"routes": {"page": {"path": "/", "method": "PUT", "body": "Bids"}}}, "routes.page: Bids is not a known type"),
         ({"space": "my space"}, "space: "),
         ({"sends": {"my space": {}}}, "sends.my space: "),
-        ({"sends": {"purse": {"receive": {"coins": "coin"}}}}, "sends.purse: coin is no type"),
+        ({"sends": {"purse": {"receive": {"coins": "coin"}}}}, "sends.purse: coin is not a known type"),
         ({"upgrades": {"3": {}}}, "cannot upgrade to version 1 from since=3"),
     ],
 )
@@ -126,7 +126,7 @@ def test_what_follows_from_a_finding_is_no_finding() -> None:
 
 def test_a_bundle_without_the_module_is_refused() -> None:
     (manifest,) = [each for each in decode(bundle()).files if each[0] == "document.json"]
-    assert "there is no file 'auction.wasm' beside the manifest" in refusal(Bundle("document", (manifest,)).encode())
+    assert "there is no file 'auction.wasm'" in refusal(Bundle("document", (manifest,)).encode())
 
 
 def test_a_page_of_the_folder_is_for_everybody(tmp_path: Path) -> None:
@@ -189,10 +189,13 @@ def test_a_manifest_says_who_looks_so_its_arguments_are_taken_for_nobody() -> No
 def test_code_of_an_older_format_has_nothing_that_older_nodes_would_refuse() -> None:
     newer = decode(bundle(presence={"here": {"value": "Bid"}}))
     assert BundleLoader().load(newer.encode()).declaration.presence is not None
-    assert "presence: this is newer than the format" in refusal(replace(newer, format=2).encode())
+    assert "presence: this member requires a newer bundle format" in refusal(replace(newer, format=2).encode())
     for condition in ("len(self.bids) > 1", "self.bids[who].cents > 1", "True if self.closed else False"):
         counting = decode(bundle(**policy(condition)))
         BundleLoader().load(counting.encode())
         assert "cannot be part of a condition" in refusal(replace(counting, format=2).encode())
-    for messages, told in (({"pass": {}}, "'pass' is no name"), ({"kick": {"args": {"who": "str"}}}, "cannot be called who")):
+    for messages, told in (
+        ({"pass": {}}, "'pass' is a Python keyword"),
+        ({"kick": {"args": {"who": "str"}}}, "cannot be named who"),
+    ):
         assert told in refusal(replace(decode(bundle(messages=messages)), format=2).encode())

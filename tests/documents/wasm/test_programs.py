@@ -151,7 +151,7 @@ def test_a_read_gives_a_field_or_one_of_its_rows_or_entries(bank: Bank) -> None:
     [
         ("nothing", "", "there is no field 'nothing'"),
         ("-alarms", "", "there is no field '-alarms'"),
-        ("paid", "x", "int has no entries"),
+        ("paid", "x", "int has no keyed entries"),
         ("notes", "x", "notes['x']"),
         ("accounts", "nobody", "accounts['nobody']"),
     ],
@@ -263,14 +263,14 @@ def test_a_view_is_made_again_when_what_it_has_read_changes(bank: Bank, monkeypa
 
 def test_older_nodes_refuse_programs() -> None:
     """Those of 0.2.0 know formats until 2, and say so. In an old bundle, a text is what it was there."""
-    with pytest.raises(InvalidBundle, match="neither a core module nor a component"):
+    with pytest.raises(InvalidBundle, match="core module nor a component"):
         BundleLoader().load(replace(bundle(), format=2).encode())
 
 
 def test_what_does_not_fit_has_its_place() -> None:
-    with pytest.raises(InvalidBundle, match=r"messages.open: a program reads what it needs: leave out `reads`"):
+    with pytest.raises(InvalidBundle, match=r"messages.open: .*omit `reads`"):
         BundleLoader().load(bundle(messages={"open": {"args": {"cents": "int"}, "reads": ["paid"]}}).encode())
-    with pytest.raises(InvalidBundle, match=r"bank.js:1: module: it does not run: SyntaxError"):
+    with pytest.raises(InvalidBundle, match=r"bank.js:1: module: the program failed to start: SyntaxError"):
         BundleLoader().load(bundle("const = 5").encode())
 
 
@@ -279,7 +279,7 @@ def test_what_does_not_fit_has_its_place() -> None:
     [
         ({"export": "sum"}, "there is no export 'sum'"),
         ({"export": "sum", "space": "No Space", "value": "int"}, "space"),
-        ({"export": "__slots__", "space": "banks", "value": "int"}, "'__slots__' is no name"),
+        ({"export": "__slots__", "space": "banks", "value": "int"}, "'__slots__' is not a valid name"),
         ({"export": "sum", "space": "banks", "value": "Blob"}, "other contains a blob"),
     ],
 )
@@ -298,7 +298,7 @@ def test_a_link_that_does_not_fit_has_its_place(link: dict[str, str], told: str)
         ({"measures": {"it": {"kind": "count", "by": "cents"}}}, "unknown field `by`"),
         ({"measures": {"it": {"kind": "sum", "by": "owner"}}}, "sum cannot use Principal"),
         ({"measures": {"it": {"kind": "top", "by": "cents", "most": 0}}}, "most"),
-        ({"measures": {"__slots__": {"kind": "count"}}}, "'__slots__' is no name"),
+        ({"measures": {"__slots__": {"kind": "count"}}}, "'__slots__' is not a valid name"),
     ],
 )
 def test_an_aggregate_that_does_not_fit_has_its_place(changes: dict[str, Any], told: str) -> None:
