@@ -116,7 +116,7 @@ def test_an_unreachable_cluster_gives_exit_code_3_and_a_next_step(arguments: tup
         (("doc", "read", "chat/lobby", "--as", "nobody"), "agent@authority"),
         (("doc", "read", "chat/lobby", "--at-least", "7"), "position"),
         (("status", "--address", "nowhere"), "host:port"),
-        (("space", "deploy", "chat", "/nowhere/at/all.py"), "there is no /nowhere/at/all.py"),
+        (("space", "deploy", "chat", "/nowhere/at/all.py"), "/nowhere/at/all.py does not exist"),
         (("space", "deploy", "No Name", "x.py"), "[a-z]"),
         (("bench", "send", "--levels", "1,two"), "two"),
         (("bench", "send", "--against", "redis"), "etcd"),
