@@ -5,7 +5,7 @@ restore_source             what one shard is restored from: a base, and the entr
 reshipped        what the entries of a line mean while its archived log ends before its fork
 sources          which hashes each past has documents for
 layout           the shards of a restored cluster, by the planner of a recovery
-gaps             ends shards before their gaps, if the operator asks for that
+gaps             ends shards before their gaps
 cut              the newest consistent cut through the logs of all shards
 orphans          shards whose split the archive lacks
 consistency      ends a restore at that cut, and reports what it omits

@@ -195,6 +195,8 @@ class Catalog:
     """By shard, the runs that were abandoned until `at_ms`."""
     before_gaps: dict[ShardId, int] = field(default_factory=dict)
     """The shards that end earlier because of a gap (`cluster.restore.gaps`), each with the time of its last command."""
+    disregarded: dict[ShardId, list[Division]] = field(default_factory=dict)
+    """All splits of the children of which `divisions` lacks some, until the cuts are reset."""
 
     @property
     def shards(self) -> Sequence[int]:
@@ -281,10 +283,23 @@ class Catalog:
         for number, line in self.lines.of(shard).items():
             if number >= first:
                 abandoned = number not in (0, *lineage.numbers)
-                archived = max([each.last for each in line.segments], default=end)
+                is_base = any(each.name.point == each.end.through == end for each in line.sources)  # it needs no log
+                archived = end if is_base else max([each.last for each in line.segments], default=end)
                 cut = LogIndex(0) if abandoned else min(end, archived)
                 cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
         return cuts
+
+    def disregard_cut_splits(self, child: ShardId) -> None:
+        """Treat the splits of a child that lie after the cuts as if they had not arrived. No past contains their entries."""
+        known = self.divisions[child]
+        kept = [
+            each
+            for each in known
+            if each.at <= self.cuts.get((each.shard, each.line), each.at)
+            and lineage_at(self.lines, self.divisions, each.shard, self.cuts) is not None
+        ]
+        self.disregarded = {child: known} | self.disregarded
+        self.divisions = {shard: splits for shard, splits in (self.divisions | {child: kept}).items() if splits}
 
     def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
         """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more
@@ -349,6 +364,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
 def reset_cuts(archive: Archive, catalog: Catalog) -> None:
     """End each line at the catalog's moment, and forget what an earlier plan has decided. Raises ArchiveDamaged."""
     catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
+    catalog.divisions, catalog.disregarded = catalog.divisions | catalog.disregarded, {}
     _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
 
 

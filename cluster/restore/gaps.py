@@ -2,6 +2,8 @@
 
 The entries after a gap arrive before the next base does. If the cluster is lost in between, they hide a state that could be
 restored a moment earlier. `--at` may not reach that state: shards have their gaps at different times.
+
+One kind of gap needs no flag: that between a line and the first base of the next (`end_before_lone_bases`).
 """
 
 from __future__ import annotations
@@ -9,12 +11,13 @@ from __future__ import annotations
 from collections import ChainMap
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import pairwise
 
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.placement.recovery import plan_without_survivors
 from cluster.restore.catalog import Catalog
-from cluster.restore.layout import starts_of
+from cluster.restore.layout import choose_sources, starts_of
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.restore_source import RestoreSource, earlier_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
@@ -28,11 +31,36 @@ def end_system_before_gap(catalog: Catalog) -> None:
             _end_with(catalog, SYSTEM_SHARD, past)
 
 
+def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
+    """End shards in their previous lines if that gives every hash a source, and the new lines have nothing but bases.
+
+    Such a base may be from after a split of which the archive has nothing else. Without it, the archive is what it was before
+    the base arrived. That includes the children whose splits the new line has abandoned.
+    """
+    cuts = dict(catalog.cuts)
+    ended: list[ShardId] = []
+    lone = {key for key, line in catalog.lines.items() if line.lineage.fork and not line.segments}
+    with suppress(ArchiveDamaged):
+        while lone or ended:
+            newest = catalog.pasts()[0]
+            ranges, _ = choose_sources(catalog, system, newest)
+            if all(each.archived is not None for each in ranges):
+                catalog.before_gaps |= {shard: past.time_ms for shard, past in newest.items() if shard in ended and past.last}
+                return
+            left = next((one.archived for one, other in pairwise(ranges) if other.archived is None), None)
+            if left is None or (left.shard, left.line) not in lone:
+                break
+            lone.remove((left.shard, left.line))
+            ended.append(left.shard)
+            catalog.cuts[left.shard, left.line] = LogIndex(0)
+    catalog.cuts = cuts
+
+
 def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
     """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
 
     A shard without a gap ends earlier too if only its past has the documents of a child. That undoes its later splits, so the
-    sources are chosen again.
+    sources are chosen again. A child with a base stays, as it did before its split arrived (`cluster.restore.orphans`).
     """
     cuts = None
     while cuts != catalog.cuts:
@@ -68,5 +96,9 @@ def _place(past: RestoreSource) -> tuple[int, int]:
 
 
 def _end_with(catalog: Catalog, shard: ShardId, past: RestoreSource) -> None:
+    children = sorted(catalog.splits)
     catalog.cuts |= catalog.cuts_to_end(shard, past.lineage, past.last)
+    for child in children:  # a parent comes before its children
+        if any(line.sources for line in catalog.lines.of(child).values()):
+            catalog.disregard_cut_splits(child)
     catalog.before_gaps[shard] = min(past.time_ms, catalog.before_gaps.get(shard, past.time_ms))

@@ -11,18 +11,19 @@ node knows that child.
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
-from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.recovery import plan_without_survivors
+from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.surveys import ArchivedHistory
+from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Catalog
 from cluster.restore.metadata import SystemDocument
-from cluster.restore.restore_source import RestoreSource, past_of
+from cluster.restore.restore_source import RestoreSource, lineage_at
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState, Shard
@@ -49,15 +50,10 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
     assert decided is not None, "replay_decisions has found one"
     newest, missing = catalog.pasts()
     newest = {shard: past for shard, past in newest.items() if shard not in undone}
-    starts = starts_of(catalog, system.metadata, newest)
-    abandoned = catalog.divisions.keys() - starts.keys()  # a recovery has lost their splits
-    ranges = ArchivedRanges(catalog, system.ranges)
-    pasts = dict(
-        each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
-    )
+    ranges, pasts = choose_sources(catalog, system, newest)
     sources: dict[ShardId, ArchivedHistory] = {}
     shards: list[Shard] = []
-    for each in plan_without_survivors(starts, list(pasts)):
+    for each in ranges:
         if each.archived is None:
             why = missing.get(each.shard, f"the archive lacks the documents of the hashes {each.start:08x}-{each.end - 1:08x}")
             raise ArchiveDamaged(why, object=f"shard {each.shard}")
@@ -68,6 +64,21 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
         sources[shards[-1].shard] = each.archived
     chosen = {SYSTEM_SHARD: newest[SYSTEM_SHARD]} | {shard: pasts[history] for shard, history in sources.items()}
     return Layout(_map_of(decided, shards), newest | chosen, sources)
+
+
+def choose_sources(
+    catalog: Catalog, system: SystemDocument, newest: Mapping[ShardId, RestoreSource]
+) -> tuple[list[ShardRecovery], dict[ArchivedHistory, RestoreSource]]:
+    """All hash ranges in their order, also those without a source, and the past of each history. newest: the pasts of the
+    usable shards. Raises ArchiveDamaged.
+    """
+    starts = starts_of(catalog, system.metadata, newest)
+    abandoned = catalog.divisions.keys() - starts.keys()  # a recovery has lost their splits
+    ranges = ArchivedRanges(catalog, system.ranges)
+    pasts = dict(
+        each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
+    )
+    return plan_without_survivors(starts, list(pasts)), pasts
 
 
 def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:
@@ -95,29 +106,28 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
 
 
 def _may_be_abandoned(catalog: Catalog, metadata: ClusterMetadata, child: RestoreSource, parent: ShardId) -> bool:
-    """Whether a recovery may have lost the split of a child that no archived log announces."""
-    is_older = child.time_ms <= max([each.at_ms for each in metadata.recoveries], default=-1)
-    return is_older or child.lineage.line < max(catalog.lines.of(parent), default=0)
+    """Whether a recovery may have lost the split of a child that no archived log announces.
+
+    A recovery counts only if the parent is restored in its line. In an earlier line, the parent may end before entries that the
+    recovery has kept, and that only the child's base contains.
+    """
+    lineage = lineage_at(catalog.lines, catalog.divisions, parent, catalog.cuts) or UNFORKED
+    # Releases up to 0.3 count their lines, so the numbers of two shards may not show which is later.
+    later = [row for each in metadata.recoveries if child.time_ms <= each.at_ms for row in each.shards]
+    return child.lineage.line < lineage.line or any(row.last_index + 1 in lineage.forks for row in later)
 
 
 def _without_gap(
     catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, newest: RestoreSource
 ) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
     """The histories of a shard that have all its archived entries. A base that arrived before them may be from after a split,
-    and then an older one has more hashes. If it is all that its line has, that is the past of the line before.
+    and then an older one has more hashes.
     """
     line = catalog.lines.get((shard, newest.lineage.line))
     logged = max([each.last for each in line.segments], default=0) if line is not None else newest.last
     for history, past in ranges.histories(shard, newest, earlier=logged < newest.last):
         if past is newest or (past.lineage == newest.lineage and logged <= past.last < newest.last):
             yield history, past
-    if line is not None and newest.lineage.fork and not line.segments:
-        cuts = {**catalog.cuts, (shard, newest.lineage.line): LogIndex(0)}
-        with suppress(ArchiveDamaged):
-            past = past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
-            own, before = ranges.history(shard, newest), ranges.history(shard, past)
-            if own is not None and before is not None and before.end > own.end:
-                yield before, past
 
 
 def _map_of(decided: MapState, shards: list[Shard]) -> MapState:

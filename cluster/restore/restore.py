@@ -38,7 +38,7 @@ from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newe
 from cluster.restore.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later, without
 from cluster.restore.fallback import exclude_damaged, fall_back
-from cluster.restore.gaps import end_ranges_before_gaps, end_system_before_gap
+from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap
 from cluster.restore.layout import arrange
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
 from cluster.restore.restore_source import LogSegment, RestoreSource, older_pasts, past_of
@@ -199,6 +199,8 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_metadata(archive, pasts[SYSTEM_SHARD])
+    if before_gaps or not catalog.problems:  # otherwise a repair may bring back what is missing
+        end_before_lone_bases(catalog, system)
     if before_gaps:
         end_ranges_before_gaps(catalog, system)
     arranged = partial(arrange, catalog, system)

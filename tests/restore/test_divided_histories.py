@@ -217,8 +217,10 @@ def test_a_base_from_after_a_split_does_not_count_while_it_is_all_that_its_line_
     for base in set(bases).difference(after_split):
         del cluster.store.objects[base.name.end]
     assert cluster.restored(latest=True) == [[7], [7]]
+    assert list(plan_restore(Archive(cluster.store, ""), latest=True).catalog.before_gaps) == [PARENT], "the plan says so"
 
 
+@pytest.mark.slow
 def test_a_child_comes_from_the_log_of_a_parent_without_a_base() -> None:
     cluster = Cluster(nodes=5)
     before = cluster.last()

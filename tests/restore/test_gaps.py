@@ -83,6 +83,18 @@ def test_a_child_that_only_its_base_announces_ends_before_its_gap() -> None:
     assert cluster.restored(before_gaps=True, latest=True) == [[7], [7, 8]]
 
 
+def test_a_child_with_a_base_stays_if_its_split_follows_a_gap() -> None:
+    cluster = Cluster()
+    last = cluster.last(PARENT)
+    cluster.add(8, HIGH)
+    cluster.add(9, HIGH)
+    cluster.split()
+    cluster.add(10, HIGH)
+    gap_after(cluster.store, PARENT, last)
+    assert cluster.restored(before_gaps=True, latest=True) == [[7], [7, 8, 9, 10]]
+    assert cluster.restored(before_gaps=True) == [[7], [7]]
+
+
 def test_a_payment_from_a_gap_does_not_arrive() -> None:
     bank = Bank()
     a, b = bank.a, bank.b

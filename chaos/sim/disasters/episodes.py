@@ -445,6 +445,9 @@ _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.system_lost_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.base_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.reserve_before_fork)
 _episode(nodes=4, archive=SMALL_LOGS, quiet=True)(line_episodes.child_lost_before_fork)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.base_beyond_log)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.abandoned_child_needed)
+_episode(archive=SMALL_BACKLOG, quiet=True)(line_episodes.split_after_gap)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

@@ -1,14 +1,16 @@
-"""Episodes in which the source of a recovery is lost while it ships its log again. `episodes.py` registers them."""
+"""Episodes in which nodes are lost while the archive has only a part of a line. `episodes.py` registers them."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.restore.catalog import read_catalog
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -66,6 +68,67 @@ async def child_lost_before_fork(stage: Stage) -> None:
     await _archive_all(stage)
     await _recover_until_shipped(stage, child, N2, N3, N4)
     stage.destroy_all()
+
+
+async def base_beyond_log(stage: Stage) -> None:
+    """A recovery abandons a split of which the archive has only the bases of parent and child. Everything is destroyed when
+    the new line has only a base, from after another split.
+    """
+    await _abandon_split(stage, has_parent_base=True)
+
+
+async def abandoned_child_needed(stage: Stage) -> None:
+    """The same, but only the base of the abandoned child has the commands from before its split."""
+    await _abandon_split(stage, has_parent_base=False)
+
+
+async def split_after_gap(stage: Stage) -> None:
+    """A child has a base in the archive. Then its split arrives, after a gap of the parent, and everything is destroyed."""
+    world = stage.world
+    await stage.elect(SYSTEM_SHARD, N3)
+    await stage.elect(FIRST, N1)
+    await stage.complete_archive()
+    stage.stall_uploads(N1)
+    await stage.cut_log(FIRST)
+    await stage.write()
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.elect(child, N2)
+    await _until_base(stage, child, HASH_SPACE)
+    stage.stall_uploads(N1, prefix=BASES)
+    archive = world.stores.archive_of(world.machines.cluster)
+    await stage.let_operator_work(lambda: world.archives.has_gap and child in read_catalog(archive).divisions)
+    stage.destroy_all()
+
+
+async def _abandon_split(stage: Stage, *, has_parent_base: bool) -> None:
+    world = stage.world
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3, prefix=LOGS)
+    await stage.write([KEYS[0], max(KEYS, key=partial(key_hash, SPACE))])
+    await stage.housekeep()  # N1 has these entries
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await _until_base(stage, child, HASH_SPACE)
+    if has_parent_base:
+        await stage.write(stage.keys_in(FIRST)[:1], times=8)
+        await _until_base(stage, FIRST, HASH_SPACE // 2)
+    stage.stall_uploads(*world.names)
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.split(FIRST, HASH_SPACE // 4)
+    stage.stall_uploads(*world.names, prefix=LOGS)
+    await _until_base(stage, FIRST, HASH_SPACE // 4)
+    stage.destroy_all()
+
+
+async def _until_base(stage: Stage, shard: ShardId, end: int) -> None:
+    """Wait until the archive has a base of a shard whose range ends at this hash."""
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    await until(
+        lambda: any(base.end.end == end for line in read_catalog(archive).lines.of(shard).values() for base in line.bases)
+    )
 
 
 async def _archive_all(stage: Stage) -> None:
