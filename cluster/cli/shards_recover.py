@@ -143,13 +143,19 @@ def _lost_node(name: str, cluster: Cluster) -> str:
 def _check_none_dead(plan: RecoveryPlan, *, offer: bool) -> None:
     """Raise CommandFailed if no copy of some shard is left. offer: whether there is an archive, which was not read."""
     if plan.dead:
+        reserves = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.shard in plan.dead and each.stranded]
         raise Refused(
-            f"no copy of {numbers(plan.dead)} survives",
+            ". ".join([_no_copy(plan), *reserves]),
             next_step="start one of the nodes that hold it"
             + ("; or add --archive STORE" if offer else "")
             + "; or add --give-up, and its documents are lost",
             reason=NothingSurvives.reason,
         )
+
+
+def _no_copy(plan: RecoveryPlan) -> str:
+    is_in_reserve = any(each.stranded for each in plan.shards if each.shard in plan.dead)
+    return f"no {'usable ' if is_in_reserve else ''}copy of {numbers(plan.dead)} survives"
 
 
 def _confirm_again(plan: RecoveryPlan) -> None:
@@ -240,7 +246,7 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
     for shard, count in sorted(Counter(each.shard for each in erasures).items()):
         say(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data comes back: erase it again", "yellow")
     if plan.dead:
-        say(f"no copy of {numbers(plan.dead)} survives: all documents there are lost", "red")
+        say(f"{_no_copy(plan)}: all documents there are lost", "red")
     say("\nlater entries are lost, even if their commands were acknowledged; what they erased comes back")
     say("files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them")
     if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:

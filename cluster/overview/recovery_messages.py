@@ -17,6 +17,7 @@ from cluster.placement.surveys import (
     Extent,
     LoggedSplit,
     ShardStart,
+    StrandedReserve,
     Survey,
     SurvivingReplica,
 )
@@ -48,7 +49,12 @@ def survey_of(answer: Any) -> Survey:
         Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version) if answer.HasField("ceilings") else None,
         _names(answer.peers),
         tuple([_continuation(each) for each in answer.agreed]),
+        tuple([_stranded(each) for each in answer.stranded]),
     )
+
+
+def _stranded(each: Any) -> StrandedReserve:
+    return StrandedReserve(ShardId(each.shard_id), each.start, each.end, each.line, LogIndex(each.last_index))
 
 
 def _continuation(each: Any) -> Continuation:

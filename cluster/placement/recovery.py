@@ -37,7 +37,7 @@ from cluster.errors import (
     UnknownShard,
 )
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_omissions import name_omissions
+from cluster.placement.recovery_omissions import name_omissions, name_stranded
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
@@ -89,7 +89,9 @@ def plan_recovery(
     if not lost:
         _check_only_voters([*system, *ranged], sources)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
-    if named := sorted(only.intersection(dead)):
+    # The plan for a shard that is left in a reserve tells more than this refusal.
+    gone = [each.shard for each in ranged if each.shard in dead and not name_stranded(sources, each).stranded]
+    if named := sorted(only.intersection(gone)):
         raise NothingSurvives(f"every node with a replica of shard {named[0]} is lost", shards=", ".join(map(str, named)))
     removed = any(lost <= survey.removed for survey in survivors)
     if not (system or ranged or begun & lost or removed):

@@ -1,6 +1,6 @@
 """The last check of a recovery plan. It does not depend on how the planner has chosen the sources.
 
-Invariant: every archived history and every surviving replica in a planned range is its source, or is superseded by a source
+Invariant: every archived history, surviving replica and reserve in a planned range is its source, or is superseded by a source
 that is at least as new, or is named in a caution.
 """
 
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
@@ -38,7 +39,20 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
             seen.add((copy.shard, copy.node))
             by_id[order.shard] = _warned(order, copy)
-    return tuple(by_id.values())
+    return tuple([name_stranded(sources, each) for each in by_id.values()])
+
+
+def name_stranded(sources: Sources, order: ShardRecovery) -> ShardRecovery:
+    """The order with a caution for each reserve that has a newer copy of its hashes, and cannot be the source."""
+    for node, each in sources.stranded:
+        is_newer = order.origin is Origin.NOTHING or (each.line, sources.starts[each.shard], each.last_index) > order.recency
+        if is_newer and each.start < order.end and order.start < each.end:
+            order = replace(order, stranded=(*order.stranded, node)).warned(
+                f"{node} has a reserve with its documents up to entry {each.last_index} of shard {each.shard}, but cannot "
+                "continue from it beside its newer replica of that shard: a recovery deletes the reserve "
+                f"(to keep it, first stop {node}, copy its data directory, and start it again)"
+            )
+    return order
 
 
 def _copies(sources: Sources) -> Iterator[_Copy]:

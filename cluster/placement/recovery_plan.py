@@ -64,6 +64,7 @@ class ShardRecovery:
     log_start: the first hash of the shard whose log is kept. It is below `start` if that is an ancestor.
     splits: those that the source has yet to apply. has_replica: whether any survivor has documents of this range.
     saved: see SurvivingReplica. forfeited: those of `rebuilt` that have more than the source. The caution names them.
+    stranded: the nodes with a newer copy of its hashes in a reserve that cannot be the source. The caution names them too.
     """
 
     shard: ShardId
@@ -91,6 +92,7 @@ class ShardRecovery:
     has_replica: bool = False
     saved: LogIndex = NOWHERE
     forfeited: tuple[NodeId, ...] = ()
+    stranded: tuple[NodeId, ...] = ()
 
     @property
     def kept(self) -> tuple[int, LogIndex]:

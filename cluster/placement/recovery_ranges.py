@@ -186,7 +186,9 @@ class _Walk:
         sources, limit = self._sources, _next(self._firm, at)
         is_known = shard in sources.reported or sources.replicas(shard)
         follows_named = bool(self.owners) and self.owners[-1][0] in self._planned and not is_known
-        is_affected = follows_named or any(each in self._planned for _, each in sources.replicas_at[at])
+        ancestors = [each for _, each in sources.replicas_at[at]]
+        ancestors += [each.shard for _, each in sources.stranded if each.start <= at < each.end]  # their next reserve erases it
+        is_affected = follows_named or any(each in self._planned for each in ancestors)
         if self._only and shard not in self._only and not is_affected:
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)

@@ -63,6 +63,7 @@ class Sources:
     reported: the shards in the map of the system shard. ceilings: of all survivors; None if one has a release before 0.4.
     replicas_at: by hash, the node and shard of each replica that has its documents. archived_at: the same for the complete
     histories. line: the one that recovered shards begin; 0 to choose it by `wall_ms`.
+    stranded: the reserves that are no sources, each with its node.
     """
 
     def __init__(
@@ -94,6 +95,7 @@ class Sources:
         ]
         self.replicas_at = _ByHash(ranges)
         self.archived_at = _ByHash([(each.start, each.end, each) for each in archived if each.complete])
+        self.stranded = [(survey.node, each) for survey in survivors for each in survey.stranded]
         self.ceilings = _highest([survey.ceilings for survey in survivors])
         self.archived: dict[ShardId, list[ArchivedHistory]] = {}
         for history in archived:

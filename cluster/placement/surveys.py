@@ -140,6 +140,19 @@ class SurvivingReplica:
 
 
 @dataclass(frozen=True, slots=True)
+class StrandedReserve:
+    """The hashes from `start` to `end` that a node has only in a reserve from before a split of `shard`. The node has rebuilt
+    that shard, and continues it from the new replica, so no recovery can use them. line, last_index: where the reserve ends.
+    """
+
+    shard: ShardId
+    start: int
+    end: int
+    line: int
+    last_index: LogIndex
+
+
+@dataclass(frozen=True, slots=True)
 class ShardStart:
     """Where the range of a shard begins. reported: whether the map of the system shard shows it."""
 
@@ -171,6 +184,7 @@ class Survey:
     ceilings: None for a node before release 0.4, which can only continue a shard as its replica has it.
     peers: the other nodes that belong to the cluster, as far as it knows; empty before release 0.4.
     agreed: by shard, the last plan that it has accepted since it last barred a node.
+    stranded: the parts of its reserves that `replicas` does not show.
     """
 
     node: NodeId
@@ -186,6 +200,7 @@ class Survey:
     ceilings: Ceilings | None = None
     peers: frozenset[NodeId] = frozenset()
     agreed: tuple[Continuation, ...] = ()
+    stranded: tuple[StrandedReserve, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -5377,6 +5377,7 @@ class SurveyReplicasResponse(_message.Message):
     CODES_FIELD_NUMBER: _builtins.int
     EVIDENCE_FIELD_NUMBER: _builtins.int
     AGREED_FIELD_NUMBER: _builtins.int
+    STRANDED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that answered."""
     shard_map_version: _builtins.int
@@ -5431,6 +5432,10 @@ class SurveyReplicasResponse(_message.Message):
     def agreed(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
         """What the plans have kept that this node has accepted since it last barred a node. Empty before release 0.4."""
 
+    @_builtins.property
+    def stranded(self) -> _containers.RepeatedCompositeFieldContainer[Global___StrandedReserve]:
+        """The parts of its reserves that `replicas` does not show. Empty before release 0.4."""
+
     def __init__(
         self,
         *,
@@ -5449,14 +5454,53 @@ class SurveyReplicasResponse(_message.Message):
         codes: _abc.Iterable[_builtins.bytes] | None = ...,
         evidence: Global___ArchiveEvidence | None = ...,
         agreed: _abc.Iterable[Global___Continuation] | None = ...,
+        stranded: _abc.Iterable[Global___StrandedReserve] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts", "stranded", b"stranded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurveyReplicasResponse: _TypeAlias = SurveyReplicasResponse  # noqa: Y015
+
+@_typing.final
+class StrandedReserve(_message.Message):
+    """Hashes that a node has only in a reserve from before a split. It has rebuilt the parent, so no recovery can use them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The parent."""
+    start: _builtins.int
+    """The first of the hashes."""
+    end: _builtins.int
+    """The first hash after them."""
+    line: _builtins.int
+    """The line of the reserve's log."""
+    last_index: _builtins.int
+    """The newest entry in the reserve."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        start: _builtins.int = ...,
+        end: _builtins.int = ...,
+        line: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "last_index", b"last_index", "line", b"line", "shard_id", b"shard_id", "start", b"start"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StrandedReserve: _TypeAlias = StrandedReserve  # noqa: Y015
 
 @_typing.final
 class VerifyReplicaRequest(_message.Message):

@@ -19,10 +19,12 @@ from cluster.core.node_core import NodeCore
 from cluster.errors import ApplyHalted, ClusterError, NodeAlive
 from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import Place
-from cluster.overview.recovery import RecoveryInterrupted
-from cluster.raft.configuration import others_of, voters_of
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
+from cluster.placement.recovery_plan import RecoveryPlan
+from cluster.raft.configuration import voters_of
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
+from cluster.shard.messages.ready import InviteItem
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 
@@ -123,6 +125,17 @@ class Stage:
         """Until it restarts, a node gets neither reports on diverged documents nor their repairs, as if they were lost."""
         self._ignore(name, VerdictItem)
 
+    def ignore_invitations(self, name: NodeId, shard: ShardId) -> None:
+        """Until it restarts, a node gets no invitations to a shard, as if they were lost."""
+        inbox = self.world.nodes[name].core._inbox
+        row = inbox.rows[InviteItem]
+
+        def handle(node: NodeId, item: InviteItem, now_ms: float) -> None:
+            if item.shard.shard != shard:
+                row.handle(node, item, now_ms)
+
+        inbox.rows = {**inbox.rows, InviteItem: row._replace(handle=handle)}
+
     def _ignore(self, name: NodeId, kind: type) -> None:
         inbox = self.world.nodes[name].core._inbox
         inbox.rows = {**inbox.rows, kind: inbox.rows[kind]._replace(handle=lambda *_: None)}
@@ -192,16 +205,19 @@ class Stage:
         for each in reporters:
             delattr(each, "look_at")
 
-    async def demote_followers(self, shard: ShardId) -> None:
-        """Make the leader of a shard its only voter."""
+    async def demote_followers(self, shard: ShardId, spared: NodeId | None = None) -> None:
+        """Make the leader of a shard its only voter, apart from the follower on the node `spared`."""
 
         def demote(core: NodeCore, now_ms: float) -> None:
             replica = core.replicas[shard]
-            others = others_of(replica.raft.configuration, replica.replica)
+            places = sorted(replica.raft.configuration.places)
+            voters = tuple([each for each, node in places if node in (core.node, spared)])
+            others = tuple([each for each, _ in places if each not in voters])
             with suppress(ClusterError):
-                core.changes.change(shard, replica.raft.configured_index, (replica.replica,), others, (), now_ms)
+                core.changes.change(shard, replica.raft.configured_index, voters, others, (), now_ms)
 
-        while any(len(voters_of(each.raft.committed_configuration)) > 1 for each in self._replicas(shard)):
+        wanted = 1 if spared is None else 2
+        while any(len(voters_of(each.raft.committed_configuration)) > wanted for each in self._replicas(shard)):
             (await self.leader(shard)).ask(demote)
             await asyncio.sleep(LOOK_S)
 
@@ -332,6 +348,13 @@ class Stage:
                 return error
             else:
                 return None
+
+    async def dry_run(self, *lost: NodeId, only: frozenset[ShardId]) -> RecoveryPlan:
+        """The plan of `moot shards recover --dry-run`, without an archive."""
+        while True:
+            with suppress(NodeAlive):
+                return await Recovery(self.world.machines.places, frozenset(lost), only, None).plan()
+            await asyncio.sleep(RETRY_S)
 
     async def force_recovery(self, *lost: NodeId) -> None:
         """The operator types `moot shards recover`, and follows the advice of its refusal. Then all partitions end."""

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from chaos.checkers.violation import Violation
 from chaos.sim.disasters.plan_episodes import propose_burst
 from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
@@ -95,6 +96,29 @@ async def source_lost_during_rebuild(stage: Stage) -> None:
     stage.destroy(source)
     await stage.housekeep()  # the new replica is durable
     stage.restart(other)
+
+
+async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
+    """N1 has a reserve from before a split, and has rebuilt only the parent when the source is destroyed. No plan may give up
+    the child without naming N1, and the reserve must stay until then.
+    """
+    await stage.elect(FIRST, N3)
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.write()
+    stage.partition(N1)
+    await stage.demote_followers(FIRST, spared=N2)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.housekeep()  # N2 has both shards
+    stage.ignore_invitations(N1, child)
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    await until(lambda: any(each.raft.configuration.lineage.forks for each in _running(stage, N1)))
+    await stage.housekeep()  # N1 erases the reserves that it does not need
+    stage.destroy(N2)
+    for only in (frozenset[ShardId](), frozenset([SYSTEM_SHARD, FIRST])):
+        plan = await stage.dry_run(N2, N3, only=only)
+        if not any(each.shard == child and f"{N1} has a reserve" in each.caution for each in plan.shards):
+            raise Violation("losses", f"a recovery gives up the reserve of shard {child} on {N1}, and does not say so")
 
 
 async def source_lost_beside_halted(stage: Stage) -> None:

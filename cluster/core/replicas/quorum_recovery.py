@@ -120,6 +120,7 @@ class QuorumRecovery:
             self._ceilings(),
             frozenset(self._peers),
             tuple(self._agreed.values()),
+            tuple(self._survivors.stranded()),
         )
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:

@@ -23,7 +23,7 @@ from cluster.core.replicas.held import HeldReplicas, halted_at
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
-from cluster.placement.surveys import Continuation, DocumentEntry, LoggedSplit, SurvivingReplica
+from cluster.placement.surveys import Continuation, DocumentEntry, LoggedSplit, StrandedReserve, SurvivingReplica
 from cluster.raft.configuration import highest_of, members_of
 from cluster.raft.core import Raft
 from cluster.raft.messages import Configuration, Run
@@ -71,6 +71,15 @@ class Survivors:
             refused = self._refused_heals()
         stored = filter(None, map(self._stored, sorted(self._held.records)))
         return tuple([self._detailed(each, refused) for each in stored])
+
+    def stranded(self) -> Iterator[StrandedReserve]:
+        """The ranges that a reserve has beyond the newer replica for which it is set aside."""
+        for shard, aside in sorted(self._held.aside.items()):
+            salvage, shown = self._aside.salvage(shard), self._stored(shard)
+            if isinstance(salvage, Salvage) and shown is not None:
+                reserve = _salvaged(aside.reserve, salvage)
+                if shown.end < reserve.end and reserve.extent.index:
+                    yield StrandedReserve(shard, shown.end, reserve.end, reserve.line, reserve.extent.index)
 
     def check_covered(self, continuations: Sequence[Continuation]) -> None:
         """Raise StaleConfiguration if a replica of one of these shards has more than what is to take its place."""

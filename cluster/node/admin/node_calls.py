@@ -71,6 +71,7 @@ ADDED: Final = {
         "peers": 3,
         "evidence": 3,
         "agreed": 3,
+        "stranded": 3,
         "replicas.line": 3,
         "replicas.silent": 3,
         "replicas.halted_at": 3,

@@ -44,6 +44,10 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
         "peers": sorted(survey.peers),
         "agreed": [_continuation_row(each) for each in survey.agreed],
+        "stranded": [
+            {"shard_id": each.shard, "start": each.start, "end": each.end, "line": each.line, "last_index": each.last_index}
+            for each in survey.stranded
+        ],
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
         "evidence": None if request.get("archive") is None else _evidence_row(context, request["archive"]),
     }

@@ -13,7 +13,7 @@ from cluster.archive.names import LOGS, BaseName
 from cluster.errors import ArchiveDamaged, NothingSurvives, StaleConfiguration
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin
-from cluster.placement.surveys import ArchivedHistory, Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import ArchivedHistory, Ceilings, ShardStart, StrandedReserve, Survey, SurvivingReplica
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
@@ -98,6 +98,17 @@ def test_the_plan_says_that_the_archive_replaces_the_history_of_a_survivor():
     replaced, loaded = plan_recovery([survey(outdated)], LOST, archived=WHOLE_IN_ARCHIVE).shards
     assert "the command history on n1 is deleted" in replaced.caution
     assert "command history" not in loaded.caution
+
+
+def test_the_plan_names_a_reserve_that_has_more_of_a_child_than_its_source():
+    rebuilt = replica(1, 30, ("n1", "n2", "n3"), HALF, fork=21)
+    surveys = [replace(survey(rebuilt), stranded=(StrandedReserve(1, HALF, HASH_SPACE, 0, 20),))]
+    for only in ((), (1,), (2,)):
+        plan = plan_recovery(surveys, LOST, frozenset(only))
+        assert [each.shard for each in plan.shards if "n1 has a reserve" in each.caution] == [2] == list(plan.dead)
+    for last, named in ((19, ("n1",)), (20, ())):
+        archived = [replace(WHOLE_IN_ARCHIVE[0], last_index=last)]
+        assert plan_recovery(surveys, LOST, archived=archived).shards[-1].stranded == named
 
 
 def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log():

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +12,8 @@ from cluster.core.node_metadata import Phase
 from cluster.ids import NodeId
 from cluster.session.operations import Kind
 from cluster.storage import keys, shard_copy
+from cluster.storage.engine import Batch, Family
+from cluster.storage.rocks import RocksEngine
 from tests.core.moving import KEY, SHARD, move, replica_at, step_of
 from tests.core.recoveries import recover
 from tests.core.replicas.test_quorum_recovery import lose
@@ -130,3 +134,34 @@ def test_a_reserve_survives_restarts_on_its_way_aside_and_back(monkeypatch: pyte
     recover(world, "n2", *LOST, dated=True)
     assert numbers(world, "n1") == [0, 1]
     assert not has_keys_aside(world)
+
+
+class DrivenRocks(RocksEngine):
+    """RocksDB under the driver of a simulated node. Only `close` syncs it, because it never loses power."""
+
+    batches_written = 0
+
+    def sync_through(self, batches: int) -> None:
+        pass
+
+
+def test_a_reserve_goes_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
+    world = recovered()
+    node, batch = world.nodes[NodeId("n1")], Batch()
+    node.crash(lose_unsynced=False)
+    for family in Family:
+        for key, value in node.engine.scan(family, b"", b"\xff" * 64):
+            batch.put(family, key, value)
+    with closing(DrivenRocks.open(tmp_path)) as node.engine:
+        node.engine.write(batch)
+        node.boot()
+        step_of(world, None, "n1")
+        world.run_until(lambda: SHARD in node.core.replicas)
+        lose(world, "n2")
+        assert phase(world) is Phase.ASIDE
+        node.up = False
+    with closing(DrivenRocks.open(tmp_path)) as node.engine:
+        node.boot()
+        recover(world, "n2", *LOST, dated=True)
+        assert numbers(world, "n1") == [0, 1]
+        assert not has_keys_aside(world)
