@@ -121,6 +121,19 @@ async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
             raise Violation("losses", f"a recovery gives up the reserve of shard {child} on {N1}, and does not say so")
 
 
+async def unregistered_survivor(stage: Stage) -> None:
+    """The only survivor has just joined, and the archive lacks its registration."""
+    world = stage.world
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.complete_archive()
+    await stage.ship()
+    stage.stall_uploads(N1, N2, N3)
+    await world.machines.add()
+    await until(lambda: world.nodes[N4].up and len(world.nodes[N4].core.connected) == 3)
+    stage.destroy(N1, N2, N3)
+
+
 async def source_lost_beside_halted(stage: Stage) -> None:
     """The other survivor has halted at a command. The source is destroyed as soon as that replica is removed."""
     await stage.elect(FIRST, N3)

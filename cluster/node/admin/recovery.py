@@ -15,10 +15,12 @@ from cluster.errors import InvalidRequest, NodeAlive, NoReplica, StaleConfigurat
 from cluster.gossip.messages import State
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
+from cluster.node.membership.join_server import register_message
 from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Continuation, Extent, ShardStart, Survey, SurvivingReplica
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
+from cluster.shardmap import nodes as registry
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.bundles import BundleStore
 
@@ -128,6 +130,10 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     lost = tuple(sorted(_lost_nodes(request)))
     plan = RecoveryPlan(lost, barred=True, removed=False, shards=shards, dead=dead, unreported=unreported)
     plan = replace(plan, next_shard=request.get("next_shard_id", 0), version=request.get("version", 0))
+    own = registry.find(context.core.metadata.current.nodes, context.core.node)
+    if plan.next_shard and own is not None and own.directory:
+        # The recovered system shard may end before this node joined. Other such survivors register through this one.
+        await context.system_document.send("node", register_message(own))
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
     decided = context.core.metadata.current.shard_map
