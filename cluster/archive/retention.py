@@ -40,16 +40,29 @@ a day each, outdated objects are deleted once a day, and large files a day after
 all is written to the cluster, or a shard that changes gets no base, it takes longer."""
 
 
+CLOCKS_DIFFER_MS = 60_000
+"""The clocks of two shards are assumed to differ by less."""
+
+
 class Fork(NamedTuple):
-    """A recovery of a shard. entry: the first entry of its line. at_ms: when it was recorded, Unix milliseconds."""
+    """A recovery of a shard. entry: the first entry of its line. at_ms: when it was recorded, Unix milliseconds.
+
+    is_repeated: whether a recorded recovery from another source has forked at the same entry.
+    """
 
     shard: ShardId
     entry: LogIndex
     at_ms: int
+    is_repeated: bool = False
 
     def is_after(self, end: BaseEnd) -> bool:
-        """Whether a base of the shard is of an earlier line. A restore may begin a later one that lacks the fork too."""
-        return self.entry not in end.lineage.forks and end.lineage.line * 1000 <= self.at_ms
+        """Whether a base of the shard is of an earlier line. A restore may begin a later one that lacks the fork too.
+
+        A recovery from a reserve often repeats the fork of the line that it abandons, and may have lost the record of that
+        line. Then only the time tells their bases apart.
+        """
+        is_older = 0 < end.began_ms < self.at_ms - (0 if self.is_repeated else CLOCKS_DIFFER_MS)
+        return (is_older or self.entry not in end.lineage.forks) and end.lineage.line * 1000 <= self.at_ms
 
 
 class Needed(NamedTuple):

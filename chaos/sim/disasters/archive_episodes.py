@@ -342,11 +342,40 @@ async def line_without_base_retained(stage: Stage) -> None:
     stage.stall_uploads(N1, prefix=BASES)
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
+    await _retain_without_base(stage)
+
+
+async def repeated_fork_retained(stage: Stage) -> None:
+    """The same, but the abandoned bases are of an earlier recovery, which forked at the same entry."""
+    world = stage.world
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N3)
+    await stage.complete_archive()
+    while not world.nodes[N1].core.replicas[FIRST].raft.snapshot.index:
+        await stage.write([KEY], times=8)
+        await stage.ship()
+    await stage.demote_followers(FIRST)
+    await stage.ship()
+    stage.ignore_invitations(N1, FIRST)
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    archive = world.stores.archive_of(world.machines.cluster)
+    while sum(len(line.bases) for number, line in read_catalog(archive).lines.of(FIRST).items() if number) < 2:
+        await stage.write([KEY], times=4)
+        await stage.ship()
+    stage.stall_uploads(N1, prefix=f"{BASES}{FIRST:05}")
+    stage.destroy(N2)
+    await stage.try_recovery(N2, N3)
+    await stage.housekeep()  # the system shard gets a base
+    await _retain_without_base(stage)
+
+
+async def _retain_without_base(stage: Stage) -> None:
     await stage.write([KEY])
     await stage.ship()
     _run_retention_days_later(stage)
     try:
-        plan_restore(archive)
+        plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster))
     except ArchiveDamaged as error:
         raise Violation("archives", f"retention has deleted what the new line needs: {error.message}") from error
     stage.resume_uploads(N1)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from cluster.archive.names import DAY_MS, day_of
 from cluster.archive.retention import Fork
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState
 
@@ -30,11 +30,12 @@ class KnownHistory(NamedTuple):
         ids = [each.shard for each in shard_map.shards] + [each.child for each in shard_map.splits]
         recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
         ids_lost_until = day_of(recovered_ms) if recovered_ms and not metadata.next_shard else ""
-        forks = {
-            row.shard: Fork(row.shard, LogIndex(row.last_index + 1), each.at_ms)
-            for each in metadata.recoveries
-            for row in each.shards
-        }
+        forks: dict[ShardId, Fork] = {}
+        first_sources: dict[tuple[ShardId, LogIndex], NodeId] = {}
+        for each in metadata.recoveries:
+            for row in each.shards:
+                is_repeated = first_sources.setdefault((row.shard, row.last_index), row.source) != row.source
+                forks[row.shard] = Fork(row.shard, LogIndex(row.last_index + 1), each.at_ms, is_repeated)
         return cls(max(*ids, metadata.next_shard - 1), recovered_ms, ids_lost_until, tuple(forks.values()))
 
     def has_shard(self, shard: ShardId, day: str) -> bool:
