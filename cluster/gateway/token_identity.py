@@ -197,9 +197,9 @@ class TokenIdentity:
             return
         heard = [each for each in access.authorities if each.anonymous != ()]
         self._authorities = {NODE_AUTHORITY: frozenset()} | {each.name: frozenset(each.spaces) for each in heard}
-        unauthenticated_streams = next((each for each in heard if each.anonymous), None)
-        self._anyone = f"{ANYONE}@{unauthenticated_streams.name}" if unauthenticated_streams is not None else ""
-        self._open_spaces = frozenset(unauthenticated_streams.spaces) if unauthenticated_streams is not None else frozenset()
+        anonymous = next((each for each in heard if each.anonymous), None)
+        self._anyone = f"{ANYONE}@{anonymous.name}" if anonymous is not None else ""
+        self._open_spaces = frozenset(anonymous.spaces) if anonymous is not None else frozenset()
         self._revoked = {each.principal: each.until_s for each in access.revocations}
         self._delegates = access.delegates
         self._with_role = frozenset(each.principal for each in access.grants)

@@ -200,6 +200,7 @@ shard, and older releases are refused from then on. The same holds after a recov
 """
 
 _RENAMED_SINCE_3: Mapping[str, str] = {
+    "CheckpointHead": "RecordHead",
     "ClusterMetadata": "Decisions",
     "DedupEntry": "Heard",
     "DocumentCheckpoint": "Record",
@@ -285,18 +286,26 @@ ENUMERATIONS = (
 )
 """Enumerations whose members are sent or stored as plain numbers or names."""
 
-EARLIER_PLACES = {
+PLACES_IN_3 = {
+    "cluster.command_errors": "cluster.cli.output",
+    "cluster.core": "cluster.pump",
+    "cluster.local.local_cluster": "cluster.cli.local",
+    "cluster.shard.messages.ready": "cluster.shard.messages.turn",
+    "cluster.shard.model.cluster_metadata": "cluster.shard.model.directory",
+}
+"""Where releases 0.2.0 and 0.3.0 had the modules and packages that are used here, so that they can record their own samples."""
+
+PLACES_IN_1 = {
     "cluster.documents.deploy.bundle": "cluster.documents.bundle",
     "cluster.documents.execution.repairs": "cluster.documents.repairing",
-    "cluster.local.local_cluster": "cluster.cli.local",
     "cluster.node.membership.cluster_file": "cluster.node.origin",
     "cluster.node.membership.cluster_file:ClusterFile": "cluster.node.origin:Origin",
     "cluster.node.membership.cluster_file:store_cluster_file": "cluster.node.origin:store_origin",
     "cluster.node.membership.data_directory": "cluster.node.directory",
     "cluster.node.membership.data_directory:DirectoryIdentity": "cluster.node.directory:Remembered",
     "cluster.node.membership.data_directory:_store_directory_identity": "cluster.node.directory:_remember",
-    "cluster.core.node_metadata": "cluster.core.facts",
-    "cluster.core.snapshot.sender": "cluster.core.snapshot_sending",
+    "cluster.core.node_metadata": "cluster.pump.facts",
+    "cluster.core.snapshot.sender": "cluster.pump.snapshot_sending",
     "cluster.shard.apply.forks": "cluster.shard.forking",
     "cluster.shard.apply.thaws": "cluster.shard.thawing",
     "cluster.shard.apply.upgrades": "cluster.shard.upgrades",
@@ -311,18 +320,26 @@ EARLIER_PLACES = {
     "cluster.shard.persistence.split_data": "cluster.shard.leaving",
     "cluster.shard.proposals.asks": "cluster.shard.asks",
 }
-"""Where release 0.1.0 had what is used here, so that it can record its own samples."""
+"""The same for release 0.1.0, which also had other names for some members."""
+
+
+def places(place: str) -> Iterator[tuple[str, str]]:
+    """The module and name of `module:name`: today's, then those of earlier releases."""
+    module, _, name = place.partition(":")
+    yield module, name
+    name = _RENAMED_SINCE_3.get(name, name)
+    yield from ((old + module.removeprefix(new), name) for new, old in PLACES_IN_3.items() if module.startswith(new))
+    yield module, name
+    first, _, first_name = PLACES_IN_1.get(place, PLACES_IN_1.get(module, module)).partition(":")
+    yield first, first_name or name
 
 
 def at(place: str) -> Any:
     """`module:name`, in the release that runs."""
-    module, _, name = place.partition(":")
-    try:
-        return getattr(importlib.import_module(module), name)
-    except (ImportError, AttributeError):
-        earlier = EARLIER_PLACES.get(place) or f"{EARLIER_PLACES[module]}:{name}"
-        module, _, name = earlier.partition(":")
-        return getattr(importlib.import_module(module), name)
+    for module, name in places(place):
+        with suppress(ImportError, AttributeError):
+            return getattr(importlib.import_module(module), name)
+    raise AttributeError(f"this release has no {place}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -398,7 +415,7 @@ CHECKED: Mapping[str, Callable[[int], Mapping[str, Any]]] = {
     "Division": lambda number: {"semantics": LOG.written},
     "Entry": lambda number: {"semantics": LOG.written},
     "IsolatingEntry": lambda number: {"semantics": LOG.written},
-    "DocumentCheckpoint": lambda number: {"format": RECORD.written},
+    **dict.fromkeys(("DocumentCheckpoint", "Record"), lambda number: {"format": RECORD.written}),
     "SplitEntry": lambda number: {"semantics": LOG.written},
     "_Wire": lambda number: {"format": BUNDLE.written},
 }
@@ -480,7 +497,7 @@ def _links() -> Iterator[Format]:
     """What documents tell each other."""
     try:
         order, update = at("cluster.shard.reads.subscribers:FollowOrder"), at("cluster.documents.handlers.links:Update")
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 had no links
     yield _json("link order", PEER, order)
     yield _json("link update", LOG, update)
@@ -490,7 +507,7 @@ def _heals() -> Iterator[Format]:
     """The command that raises the epoch of a diverged document, and the reports that a node stores."""
     try:
         order = at("cluster.shard.apply.heals:HealOrder")
-    except KeyError:
+    except AttributeError:
         return  # releases before 0.4 have neither
     yield _json("heal order", LOG, order)
     yield _packed("divergence reports", STORE, "cluster.shard.messages.divergence:Divergence")
@@ -500,7 +517,7 @@ def _erasures() -> Iterator[Format]:
     """What an operator orders, and is answered."""
     try:
         order, answer = at("cluster.shard.apply.erasures:EraseOrder"), at("cluster.shard.apply.erasures:Erased")
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 could not erase
     yield _json("erasure order", LOG, order)
     yield _json("erasure answer", LOG, answer)
@@ -513,7 +530,7 @@ def _items() -> Iterator[Format]:
             at("cluster.documents.handlers.outbox:Delivery"),
             at("cluster.documents.handlers.outbox:Conclusion"),
         )
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 had no sends
     yield _json("item delivery", LOG, delivery)
     yield _json("item conclusion", LOG, conclusion)
@@ -529,7 +546,7 @@ def _sums() -> Iterator[Format]:
             at("cluster.documents.handlers.additions:Additions"),
             at("cluster.documents.handlers.additions:Added"),
         )
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 had no sums
     yield _json("sum additions", LOG, additions)
     yield _json("sum added", LOG, added)
@@ -543,7 +560,7 @@ def _aggregates() -> Iterator[Format]:
         yield _json("aggregate cursor", PEER, at("cluster.shard.reads.changes:Cursor"))
         yield _json("aggregate changes", PEER, at("cluster.shard.reads.changes:NextChanges"))
         yield _packed("aggregate token", PEER, "cluster.core.clients.feeds:Token")
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 had no aggregates
 
 
@@ -556,7 +573,7 @@ def _first_rows(entries: str) -> Iterator[Format]:
 
 def _isolations(entries: str) -> Iterator[Format]:
     """Isolations in a shard's log, and what they need to know of power losses; not in releases before 0.4."""
-    with suppress(AttributeError, ImportError):
+    with suppress(AttributeError):
         entry, encode = at(f"{entries}:IsolatingEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
         yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
@@ -567,7 +584,7 @@ def _isolations(entries: str) -> Iterator[Format]:
 
 def _recoveries() -> Iterator[Format]:
     """What a node stores during a recovery; not in releases before 0.4."""
-    with suppress(AttributeError, ImportError, KeyError):
+    with suppress(AttributeError):
         yield _packed("reserve aside", STORE, "cluster.core.node_metadata:Aside")
         yield _packed("agreed plan", STORE, "cluster.core.node_metadata:Agreed")
 
@@ -581,7 +598,7 @@ def _archive() -> Iterator[Format]:
         yield _packed("archive progress", STORE, "cluster.shard.archived:Archived")
         yield _packed("shelving order", LOG, "cluster.shard.apply.shelving:ShelveOrder")
         yield _packed("unshelving order", LOG, "cluster.shard.apply.shelving:UnshelveOrder")
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 had no archives
 
 
@@ -589,7 +606,7 @@ def _archived_files() -> Iterator[Format]:
     """A piece of a large file, as it is in an archive."""
     try:
         piece, write, read = (at(f"cluster.archive.files:{name}") for name in ("Piece", "encode_piece", "decode_piece"))
-    except KeyError:
+    except AttributeError:
         return  # 0.2.0 had no large files
     place = ("00" * 32, 0)
     yield Format(
@@ -606,7 +623,7 @@ def _secure() -> Iterator[Format]:
     """What only secure clusters have, and files for their clients. A value is the text that is written, or what is sealed."""
     try:
         secrets = at("cluster.security.secrets:Secrets")
-    except KeyError:
+    except AttributeError:
         return  # 0.1.0 had no secure clusters
     invitation, context = at("cluster.security.invitation:Invitation"), at("cluster.client.context_file:Context")
     seal = at("cluster.security.sealing:Seal")

@@ -342,11 +342,11 @@ def test_what_can_not_be_armed_is_a_bug_that_says_why(clock: Stage, what: str, s
     assert said in outcome.error
 
 
-def test_an_ask_whose_time_has_passed_ends_at_once_and_was_a_bug_in_older_code(clock: Stage) -> None:
+def test_an_ask_whose_time_has_passed_ends_at_once_and_was_a_bug_in_older_code(clock: Stage, monkeypatch) -> None:
     """A flow asks for what is left until a moment, and may go on a little after that."""
     assert clock.run("wrong", what="no time").code is Code.OK
     assert clock.instance.pending.due_ms == NOW
-    clock.program.declaration.semantics = 2
+    monkeypatch.setattr(clock.program.declaration, "semantics", 2)
     outcome = clock.run("wrong", what="no time")
     assert (outcome.code, "must be positive" in outcome.error) == (Code.FAILED, True)
 
@@ -359,7 +359,7 @@ def test_too_many_exhaust_a_named_budget(stage: Staged, do: str, limit: str) -> 
     assert (outcome.code, json.loads(outcome.answer)) == (Code.BUDGET, {"limit": limit})
 
 
-def test_open_asks_are_bounded_by_their_size_and_in_older_code_by_their_number(stage: Staged) -> None:
+def test_open_asks_are_bounded_by_their_size_and_in_older_code_by_their_number(stage: Staged, monkeypatch) -> None:
     """Of 1,970 buyers of a popular event 45 were refused, because a payment provider was slow."""
     made = stage(SOURCE, Settings(asks_bytes_max=400 * 130))
     for _ in range(4):
@@ -370,7 +370,7 @@ def test_open_asks_are_bounded_by_their_size_and_in_older_code_by_their_number(s
     for ask in made.instance.pending.open_asks(BOB)[:100]:
         fire(made, ANSWER_CHANNEL, {"ask": ask.id, "value": {"who": "bob@acme", "cents": 7}}, NOW, BOB)
     assert made.run("go", do="many asks", n=100).code is Code.OK, "answered ones take no room"
-    made.program.declaration.semantics = 2
+    monkeypatch.setattr(made.program.declaration, "semantics", 2)
     assert json.loads(made.run("go", do="many asks", n=1).answer) == {"limit": "asks"}
 
 

@@ -110,7 +110,7 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
             with pytest.raises(InvitationInvalid):
                 await introduce_at(address, thief, bytes(16), shown=Shown(tls, key, secret), starting=starting)
         (tmp_path / "d" / SECRETS / "node.pem").unlink()
-        with pytest.raises(IdentityFenced, match="another key"):
+        with pytest.raises(IdentityFenced, match="different key"):
             await boot(configured(tmp_path / "d"))
 
 
@@ -322,7 +322,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
     peer, store = f"127.0.0.1:{n1.config.peer_port}", known(n1, "n3").directory
     shown = credentials.shown(n1._cluster_id, "n3")
     for starting in (False, True):
-        with pytest.raises(NodeRemoved, match="stolen"):
+        with pytest.raises(NodeRemoved, match="compromised"):
             await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=starting)
     with pytest.raises(InvitationInvalid, match="replaced before it joined"):
         await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1._cluster_id, "n9"))
