@@ -1,16 +1,16 @@
 """The exit codes of `moot`, and the expected failures of its commands.
 
-The packages below the command line and the harnesses raise these failures; `cluster.cli.output` prints them.
+The packages below the CLI and the test harnesses raise these failures, and `cluster.cli.output` prints them.
 
-Exit codes, the same for every command:
+All commands use the same exit codes:
 
-    0    done, or the answer is yes
-    1    the answer is no: a check failed, a cluster is not healthy
-    2    the command line, a file or the configuration is wrong
-    3    no node could be reached
-    4    the cluster refused; nothing changed
-    5    the outcome is not known: look before repeating
-    6    a node cannot go on: somebody must look at it
+    0    success
+    1    negative result: a check failed, or a cluster is unhealthy
+    2    invalid command line, file or configuration
+    3    no node is reachable
+    4    the cluster rejected the request; nothing changed
+    5    the outcome is unknown: check before retrying
+    6    a node cannot continue without operator intervention
     130  interrupted
 """
 
@@ -22,7 +22,7 @@ from cluster.errors import Unavailable
 
 
 class Exit(IntEnum):
-    """The exit codes of all commands. The module docstring explains them."""
+    """The exit codes shared by all `moot` commands."""
 
     DONE = 0
     NO = 1
@@ -35,7 +35,7 @@ class Exit(IntEnum):
 
 
 class CommandFailed(Exception):
-    """An expected failure of a command: what happened, what it did to the state, and the next step."""
+    """An expected failure of a CLI command, with its cause, its effect on state, and a suggested next step."""
 
     def __init__(
         self, what: str, *, state: str = "", next_step: str = "", code: Exit = Exit.NO, reason: str = "FAILED"
@@ -50,24 +50,24 @@ class CommandFailed(Exception):
 
 
 class WrongUsage(CommandFailed):
-    """The command line, a file or the configuration is wrong."""
+    """A CLI failure caused by an invalid command line, file or configuration."""
 
     def __init__(self, what: str, *, state: str = "", next_step: str = "", reason: str = "USAGE") -> None:
         super().__init__(what, state=state, next_step=next_step, code=Exit.USAGE, reason=reason)
 
 
 class Refused(CommandFailed):
-    """The command has found something that forbids it, and has changed nothing."""
+    """A CLI failure in which a precondition did not hold, so the command changed nothing."""
 
     def __init__(self, what: str, *, next_step: str, reason: str) -> None:
         super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.REFUSED, reason=reason)
 
 
-START_NODES = "start nodes: moot up, moot restart N; or name one: --address host:port"
+START_NODES = "start nodes: moot up, moot restart N; or select one: --address host:port"
 
 
 class Unreachable(CommandFailed):
-    """No node answered."""
+    """A CLI failure in which no node of the cluster responded."""
 
     def __init__(self, what: str = "no node answered", next_step: str = START_NODES) -> None:
         super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.UNREACHABLE, reason=Unavailable.reason)

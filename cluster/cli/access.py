@@ -1,4 +1,4 @@
-"""`moot access`: who may do what in a secure cluster."""
+"""`moot access`: manages roles in a secure cluster."""
 
 from __future__ import annotations
 
@@ -16,35 +16,36 @@ from cluster.overview.words import moment
 
 ROLES: Final = ("observer", "operator", "owner", "delegate")
 _SCOPES: Final = {"owner": "space", "delegate": "authority"}
-"""What a role is for, as its request calls it; other roles are for the whole cluster."""
+"""The request field that holds the scope of each scoped role. Other roles apply to the whole cluster."""
 
 
-PrincipalName = Annotated[str, typer.Argument(help="The user, for example alice@staff.", metavar="AGENT@AUTHORITY")]
+PrincipalName = Annotated[str, typer.Argument(help="User, for example alice@staff.", metavar="AGENT@AUTHORITY")]
 RoleName = Annotated[
     str,
     typer.Argument(
-        help="operator: everything. observer: see how the cluster is. owner:SPACE: deploy the code of a space, see and repair "
-        "its documents. delegate:AUTHORITY: use documents as any of its users, but for those who have a role.",
+        help="Role. operator: full access. observer: view the cluster's status. owner:SPACE: deploy code to a space, and"
+        " inspect and repair its documents. delegate:AUTHORITY: access documents as any user of the authority who"
+        " has no role.",
         metavar="ROLE",
     ),
 ]
 
 
 def role_of(text: str) -> dict[str, str]:
-    """The fields of a request for `operator`, `observer`, `owner:SPACE` or `delegate:AUTHORITY`. Raises CommandFailed."""
+    """Parse `operator`, `observer`, `owner:SPACE` or `delegate:AUTHORITY` into request fields. Raises CommandFailed."""
     name, _, scope = text.partition(":")
     if name not in ROLES or (name in _SCOPES) != bool(scope):
         raise WrongUsage(
-            f"{text!r} is no role",
+            f"{text!r} is not a valid role",
             state="nothing was sent",
-            next_step="write operator, observer, owner:SPACE or delegate:AUTHORITY, for example owner:chat",
+            next_step="use operator, observer, owner:SPACE or delegate:AUTHORITY, for example owner:chat",
         )
     fields = {"role": f"ROLE_{name.upper()}"}
     return fields | {_SCOPES[name]: checked_space(scope) if name == "owner" else scope} if scope else fields
 
 
 def role_text(grant: Any) -> str:
-    """The same as the command line has it."""
+    """Format the role of a grant in command-line syntax."""
     name = value_of(grant, "role")
     scope = grant.space or grant.authority
     return f"{name}:{scope}" if scope else name
@@ -52,36 +53,36 @@ def role_text(grant: Any) -> str:
 
 @changing("moot access list")
 def grant(cluster: Cluster, principal: PrincipalName, role: RoleName, reason: Reason = "") -> None:
-    """Give a role to a user. Everybody else may only use documents, as far as the documents let them.
+    """Grant a role to a user. Users without a role can only access documents, subject to each document's policies.
 
-    An owner deploys code for a space. Python runs in the processes of the nodes, where the secrets of the cluster are, so it
-    can do what an operator can. WebAssembly reaches its documents alone: moot space settings SPACE --set code=wasm forbids the
-    rest.
+    An owner can deploy code to a space. Python code runs in the node processes, which hold the cluster's secrets, so it
+    effectively has operator privileges. WebAssembly code can access only its own documents. To allow only WebAssembly, run
+    `moot space settings SPACE --set code=wasm`.
 
-    Exit codes: 0 the user has the role, from now on or already. 2 the command line is wrong. 3 no node answers. 4 refused.
+    Exit codes: 0 granted, or already granted. 2 invalid usage. 3 no node is reachable. 4 rejected.
 
     Example: moot access grant alice@staff owner:chat --reason "writes the chat"
     """
     answer = cluster.ask("GrantRole", principal=principal, reason=reason, **role_of(role))
-    _tell(principal, role, answer.changed, "has the role", "had the role already")
+    _tell(principal, role, answer.changed, "has the role", "already has the role")
     if (space := role.removeprefix("owner:")) != role:
         say(
-            f"Python that owners deploy can do what operators can; to forbid it: moot space settings {space} --set code=wasm",
+            f"Python code that owners deploy has operator privileges; to forbid it: moot space settings {space} --set"
+            " code=wasm",
             "dim",
         )
 
 
 @changing("moot access list")
 def revoke(cluster: Cluster, principal: PrincipalName, role: RoleName, reason: Reason = "") -> None:
-    """Take a role away from a user. Its tokens stay valid for using documents.
+    """Revoke a role from a user. The user's tokens remain valid for accessing documents.
 
-    Exit codes: 0 the user does not have the role any more, or never had it. 2 the command line is wrong. 3 no node answers.
-    4 refused.
+    Exit codes: 0 revoked, or never granted. 2 invalid usage. 3 no node is reachable. 4 rejected.
 
     Example: moot access revoke alice@staff owner:chat
     """
     answer = cluster.ask("RevokeRole", principal=principal, reason=reason, **role_of(role))
-    _tell(principal, role, answer.changed, "does not have the role any more:", "did not have the role")
+    _tell(principal, role, answer.changed, "no longer has the role", "did not have the role")
 
 
 def _tell(principal: str, role: str, changed: bool, now: str, before: str) -> None:
@@ -91,11 +92,11 @@ def _tell(principal: str, role: str, changed: bool, now: str, before: str) -> No
 
 @command
 def list_(cluster: Cluster) -> None:
-    """List the authorities, the roles of users, and the invitations that a new node can still use.
+    """List authorities, user roles and unused node invitations.
 
-    Whoever can read the folder `secrets` of a node is an operator too, as n1@node.
+    Any user who can read a node's `secrets` directory is also an operator, and acts as that node (for example n1@node).
 
-    Exit codes: 0. 3 no node answers. 4 refused.
+    Exit codes: 0 success. 3 no node is reachable. 4 rejected.
 
     Example: moot access list
     """
@@ -108,9 +109,9 @@ def list_(cluster: Cluster) -> None:
         }
     )
     if not answer.authorities:
-        say("there are no users yet: moot authority add staff --cluster")
+        say("there are no authorities yet; add one: moot authority add staff --cluster")
     else:
-        shown = table("authority", "=since", "added by", "tokens of", "for", "spaces")
+        shown = table("authority", "=since", "added by", "token issuer", "for", "spaces")
         for each in answer.authorities:
             signed = each.issuer or ("nobody" if each.anonymous else "the cluster")
             spaces = ", ".join(each.spaces) or ("none" if each.anonymous else "all")
@@ -123,7 +124,7 @@ def list_(cluster: Cluster) -> None:
         out.print()
         out.print(shown)
     if answer.invitations:
-        shown = table("open invitation by", "=until")
+        shown = table("unused invitation by", "=until")
         for each in answer.invitations:
             shown.add(each.by, moment(each.expires_at_ms))
         out.print()
@@ -142,9 +143,9 @@ def _authority_row(authority: Any) -> dict[str, Any]:
 
 @command
 def changes(cluster: Cluster) -> None:
-    """Show who changed access to the cluster, and why: the last 256 changes, the newest last.
+    """Show the audit log of access changes: the last 256 entries, oldest first.
 
-    Exit codes: 0. 3 no node answers. 4 refused.
+    Exit codes: 0 success. 3 no node is reachable. 4 rejected.
 
     Example: moot access changes
     """
@@ -156,4 +157,4 @@ def changes(cluster: Cluster) -> None:
             shown.add(moment(each.at_ms), each.by, each.what, each.reason)
         out.print(shown)
     else:
-        say("nothing was changed yet")
+        say("no access changes are recorded")

@@ -1,4 +1,4 @@
-"""The command `moot`: its groups, and which module of this package has each command."""
+"""The `moot` command: its command groups, and the module that implements each command."""
 
 from __future__ import annotations
 
@@ -17,30 +17,31 @@ from cluster.cli.output import out
 from cluster.cli.target_options import Authority, ContextName, NodeAddresses, NodeData, Target, TokenCommand, choose
 
 EPILOG = (
-    "Exit codes: 0 done or yes; 1 the answer is no; 2 wrong command line, file or configuration; 3 no node answers; "
-    "4 refused, nothing changed; 5 outcome unknown; 6 a node cannot go on; 130 interrupted. Commands take --json."
+    "Exit codes: 0 success; 1 negative result, such as a failed check; 2 invalid usage, file or configuration; 3 no"
+    " node is reachable; 4 rejected, nothing changed; 5 outcome unknown; 6 a node needs operator intervention; 130"
+    " interrupted. Commands accept --json."
 )
 
-LOCAL: Final = "A cluster on this machine"
+LOCAL: Final = "Local cluster"
 COMMANDS: Final[dict[str, Listed | Group]] = {
     "demo": Listed(
-        "demo", "Start here", "Start a cluster, kill leaders while a client writes, and check that nothing is lost."
+        "demo", "Start here", "Start a cluster, kill leaders while a client writes, and verify that no write is lost."
     ),
     "play": Listed(
-        "play", "Start here", "Chat, write and play cards in several browsers, and kill the node that leads it all."
+        "play", "Start here", "Run a multi-user browser demo (chat, editor, cards) in which you can kill the leader."
     ),
-    "new": Listed("new", "Documents", "Make a new project with a document type that works."),
-    "dev": Listed("dev", "Documents", "Try a document type in a browser while you write it."),
-    "testkit": Listed("testkit", "Documents", "Answer the tests of a document that are not in Python."),
+    "new": Listed("new", "Documents", "Create a project with a working document type."),
+    "dev": Listed("dev", "Documents", "Run a document type in a local development server with live reload."),
+    "testkit": Listed("testkit", "Documents", "Run the simulator as a backend for document tests written in other languages."),
     "wasm": Group(
         "Documents",
-        "Begin, build and check documents in WebAssembly.",
+        "Create, build and validate WebAssembly document types.",
         {"new": "new", "wasm": "build check"},
-        defaults={"new": {"lang": "c"}},  # people look for `moot new` here, too
+        defaults={"new": {"lang": "c"}},  # users also look for `moot new` here
     ),
     "space": Group(
         "Documents",
-        "Deploy and show document types.",
+        "Deploy and manage document types.",
         {
             "space": "list show errors",
             "space_aggregate": "aggregate find",
@@ -54,10 +55,10 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "space_settings": "settings",
         },
     ),
-    "worker": Listed("worker", "Documents", "Run the functions of a project that answer what documents ask."),
+    "worker": Listed("worker", "Documents", "Run a project's worker functions, which answer asks from documents."),
     "doc": Group(
         "Documents",
-        "Create, change, read, watch, inspect and repair documents.",
+        "Create, update, read, watch, inspect and repair documents.",
         {
             "doc": "create send read blob watch list delete",
             "doc_history": "inspect log replay",
@@ -71,20 +72,24 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "doc_answer": "answer",
         },
     ),
-    "up": Listed("local_commands", LOCAL, "Start a cluster on this machine, with the example document types."),
-    "down": Listed("local_commands", LOCAL, "Stop all nodes of the cluster on this machine."),
-    "kill": Listed("local_commands", LOCAL, "Kill a node (SIGKILL), as a crash would."),
-    "pause": Listed("local_commands", LOCAL, "Make a node hang (SIGSTOP): its connections stay open and it does not answer."),
-    "restart": Listed("local_commands", LOCAL, "Restart a node, or start it if it is stopped, or resume it if it is paused."),
-    "status": Listed("status", "Any cluster", "Show whether a cluster is healthy, and what to do about problems."),
-    "top": Listed("top", "Any cluster", "Show what is busy now: nodes, shards, documents, users, handlers and workers."),
+    "up": Listed("local_commands", LOCAL, "Start a local cluster and deploy the example document types."),
+    "down": Listed("local_commands", LOCAL, "Stop all nodes of the local cluster."),
+    "kill": Listed("local_commands", LOCAL, "Kill a node (SIGKILL) to simulate a crash."),
+    "pause": Listed(
+        "local_commands",
+        LOCAL,
+        "Pause a node (SIGSTOP) to simulate a hang: its connections stay open, but it does not respond.",
+    ),
+    "restart": Listed("local_commands", LOCAL, "Restart a running node, start a stopped node, or resume a paused node."),
+    "status": Listed("status", "Any cluster", "Show the health of a cluster, with a suggested action for each problem."),
+    "top": Listed("top", "Any cluster", "Show the current load by node, shard, document, user, handler and worker."),
     "dashboard": Listed(
-        "dashboard", "Any cluster", "Show a cluster in a browser: its problems, nodes, shards, rates and documents."
+        "dashboard", "Any cluster", "Serve a web dashboard of a cluster's problems, nodes, shards, rates and documents."
     ),
     "nodes": Listed(
-        "status", "Any cluster", "List the nodes: state, address, number of leaders and replicas, release, Python, labels."
+        "status", "Any cluster", "List the nodes with their state, address, leader and replica counts, versions and labels."
     ),
-    "where": Listed("status", "Any cluster", "Show where a document is, or would be: its shard, the leader, and the replicas."),
+    "where": Listed("status", "Any cluster", "Show the shard, leader and replicas of a document, whether or not it exists."),
     "shards": Group(
         "Any cluster",
         "Show, move, split and repair shards.",
@@ -99,7 +104,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
     ),
     "node": Group(
         "Operating",
-        "Run a node, invite one, drain it for maintenance, remove it, or shut it out.",
+        "Start, invite, drain, decommission or fence a node.",
         {
             "node": "start",
             "node_invite": "invite",
@@ -111,17 +116,17 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
     ),
     "backup": Group(
         "Operating",
-        "Show and check the archive of a cluster, and restore a lost cluster from it.",
+        "List and verify archives (continuous backups), and restore a cluster from one.",
         {"backup": "list verify restore release"},
-        details="Nodes back up all the time, if they have the setting `archive`. `moot status` says what only the cluster has.",
+        details="Nodes with the `archive` setting back up continuously. `moot status` shows how far the archive lags behind.",
     ),
     "config": Group("Operating", "Show a node's configuration.", {"config": "show"}),
     "secrets": Group(
         "Operating",
-        "Make or replace the secrets of a secure cluster, and see which a node has.",
+        "Create, inspect and rotate the secrets of a secure cluster.",
         {"secrets": "create status rotate"},
     ),
-    "support": Group("Operating", "Collect what a bug report needs.", {"support": "bundle"}),
+    "support": Group("Operating", "Collect diagnostics for a bug report.", {"support": "bundle"}),
     "bench": Group(
         "Operating",
         "Measure throughput, latency, CPU and recovery of a local cluster.",
@@ -133,7 +138,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
     ),
     "chaos": Group(
         "Operating",
-        "Test clusters under faults: simulated, or with real processes.",
+        "Test clusters under injected faults, in simulation or with real processes.",
         {
             "chaos": "sim shrink mutants",
             "chaos_gossip": "gossip",
@@ -144,15 +149,17 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "chaos_drill": "drill",
         },
     ),
-    "authority": Group("Access", "Manage who vouches for the users of a secure cluster.", {"authority": "add remove"}),
-    "token": Group("Access", "Make and revoke tokens, by which users prove who they are.", {"token": "create revoke"}),
-    "access": Group("Access", "Show and change who may do what in a secure cluster.", {"access": "grant revoke list changes"}),
-    "context": Group("Access", "Save the clusters that you use under names.", {"context": "add use list remove"}),
+    "authority": Group(
+        "Access", "Manage the identity providers (authorities) that a secure cluster trusts.", {"authority": "add remove"}
+    ),
+    "token": Group("Access", "Create and revoke authentication tokens.", {"token": "create revoke"}),
+    "access": Group("Access", "Manage user roles in a secure cluster.", {"access": "grant revoke list changes"}),
+    "context": Group("Access", "Manage named cluster connections (contexts).", {"context": "add use list remove"}),
 }
-"""The commands in the order of the help. A test compares the summaries with the help of each command."""
+"""The commands in help order. A test checks each summary against the command's own help."""
 
 OTHER_NAMES: Final = {"archive": "backup", "restore": "backup restore"}
-"""What people look for who know other systems, or the name of the setting."""
+"""Aliases for users who come from other systems or search by the name of the setting."""
 
 app = typer.Typer(
     name="moot",
@@ -182,9 +189,10 @@ def root(
     ca: Authority = "",
     token_command: TokenCommand = "",
 ) -> None:
-    """Run, inspect and repair a cluster of Moot, and write document types for it.
+    """Run, inspect and repair Moot clusters, and develop document types for them.
 
-    Start with moot demo. Then start a cluster with moot up, and try moot status and moot kill 1 in another terminal.
+    To get started, run `moot demo`. Then start a cluster with `moot up`, and try `moot status` and `moot kill 1` in another
+    terminal.
     """
     choose(Target(context, node_data, ca, token_command, tuple(address or ())))
 
@@ -192,28 +200,28 @@ def root(
 def main() -> None:
     """Entry point of the installed command.
 
-    SIGTERM and a closed terminal end a command as Ctrl-C does, so that a command stops the processes that it started.
+    SIGTERM and a terminal hangup are handled like Ctrl-C, so that a command always stops the processes that it started.
     """
     _keep_assertions()
     standard_streams.prepare()
-    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # gRPC writes a line to stderr for each handshake that fails
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # gRPC logs every failed handshake to stderr
     signal.signal(signal.SIGTERM, _interrupt)
     standard_streams.end_with_terminal()
     app()
 
 
 def _keep_assertions() -> None:
-    """Begin again without PYTHONOPTIMIZE, if it is set.
+    """Re-execute without PYTHONOPTIMIZE if it is set.
 
-    Nodes check themselves with assertions. And the text of a refusal may be a docstring: replicas with and without docstrings
-    would get different states.
+    Nodes check their invariants with assertions. Also, the message of a refusal can be a docstring, so replicas with and
+    without docstrings would diverge.
     """
     if os.environ.pop("PYTHONOPTIMIZE", "") and sys.flags.optimize:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
 def _interrupt(number: int, _: FrameType | None) -> None:
-    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell sets this for commands that it starts in the background
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # shells ignore SIGINT in background jobs
         signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.raise_signal(signal.SIGINT)
 

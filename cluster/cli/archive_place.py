@@ -1,4 +1,4 @@
-"""Where clusters have their archives, as commands that read one are told."""
+"""The archive store that a command reads, and the options for accessing it."""
 
 from __future__ import annotations
 
@@ -24,30 +24,34 @@ from cluster.restore.catalog import Archive
 from cluster.security.archive_keys import ArchiveKeys
 
 READERS: Final = 16
-"""How many objects are read at a time."""
+"""The number of objects that are read concurrently."""
 _CLUSTER: Final = re.compile(r"[0-9a-f]{32}")
 
 MachineCredentials = Annotated[
     bool,
-    typer.Option("--machine-credentials", help="The cloud in which this machine runs gives the keys, not the environment."),
+    typer.Option("--machine-credentials", help="Use the cloud machine's credentials instead of environment variables."),
 ]
 KeyFile = Annotated[
     str,
-    typer.Option(
-        "--key-file", help="The setting `archive_key_file` of the nodes, if they encrypt the archive.", metavar="FILE"
-    ),
+    typer.Option("--key-file", help="Encryption key file, if the nodes set `archive_key_file`.", metavar="FILE"),
 ]
 
 
 class _Store(ObjectStore):
-    """Says what a person can do if it does not answer."""
+    """An object store client that adds a suggested next step to its errors when the store is unavailable."""
 
     def _unavailable(self, error: Exception, why: str = "") -> Unavailable:
-        return Unreached(super()._unavailable(error, why).message, "see whether it can be reached, and takes your keys")
+        return Unreached(
+            super()._unavailable(error, why).message, "check that the store is reachable and accepts your credentials"
+        )
 
 
 class ArchivePlace:
-    """Where clusters have their archives. store: as it was typed. machine: whether the cloud gives the credentials."""
+    """An object store or directory that holds the archives of one or more clusters.
+
+    store: the location, as given on the command line.
+    machine: whether to use the cloud machine's own credentials.
+    """
 
     def __init__(self, store: str, machine: bool, key_file: str) -> None:
         self._store = store
@@ -57,38 +61,38 @@ class ArchivePlace:
 
     @property
     def clusters(self) -> list[str]:
-        """Their ids."""
+        """The IDs of the clusters that have an archive in the store."""
         return [name for name in self._objects("").clusters() if _CLUSTER.fullmatch(name)]
 
     def chosen(self, cluster: str) -> str:
-        """The cluster that is meant. cluster: as it was typed, or empty. Raises CommandFailed."""
+        """Return the ID of the selected cluster. `cluster` may be empty if the store has only one. Raises CommandFailed."""
         found = self.clusters
         if cluster in found:
             return cluster
         if not found:
-            raise WrongUsage(f"no cluster has an archive in {self._store}", next_step="name what the nodes have as `archive`")
+            raise WrongUsage(f"no cluster has an archive in {self._store}", next_step="pass the `archive` setting of the nodes")
         if cluster or len(found) > 1:
             what = f"there is no archive of {cluster}" if cluster else "several clusters have an archive there"
             raise WrongUsage(
                 f"{what}; there are {', '.join(found)}",
-                next_step=f"moot backup list {self._store} says how new each is; then --cluster ID",
+                next_step=f"moot backup list {self._store} shows how recent each is; then pass --cluster ID",
             )
         return found[0]
 
     def archive(self, cluster: str, advance: Callable[[], None] = lambda: None) -> Archive:
-        """The archive of a cluster. advance: called for each object that was read."""
+        """Open the archive of a cluster. `advance` is called after each object is read."""
         return Archive(self._objects(cluster), cluster, partial(_ahead, advance))
 
     def numbered(self, cluster: str) -> int:
-        """Note in the archive that it is restored, and get the number of this restore."""
+        """Record a restore in the archive, and return its sequence number."""
         objects = self._objects(cluster)
         number = len(objects.names(RESTORES)) + 1
         try:
             while objects.create(restore_name(number), seal(cluster, 0, os.urandom(16), [])) is Created.OTHER:
                 number += 1
         except Unavailable as error:
-            err.print(f"the archive cannot note this restore: {error.message}", style="yellow", soft_wrap=True)
-            err.print("restore it only once for the same clients: they could take one cluster for the other", style="yellow")
+            err.print(f"cannot record this restore in the archive: {error.message}", style="yellow", soft_wrap=True)
+            err.print("restore it only once for the same clients: they could mistake one cluster for the other", style="yellow")
         return number
 
     def _objects(self, cluster: str) -> ObjectStore:
@@ -96,7 +100,7 @@ class ArchivePlace:
 
 
 def _ahead(advance: Callable[[], None], function: Callable[[str], Any], names: Iterable[str]) -> Iterator[Any]:
-    """`map`, which reads some objects ahead, because a store takes its time for each."""
+    """Like `map`, but prefetches objects concurrently to hide the store's latency."""
     left = iter(names)
     with ThreadPoolExecutor(READERS) as pool:
         waiting = deque(pool.submit(function, name) for name in islice(left, READERS))

@@ -1,4 +1,4 @@
-"""`moot authority`: who vouches for the users of a secure cluster."""
+"""`moot authority`: manages the identity providers that a secure cluster trusts."""
 
 from __future__ import annotations
 
@@ -16,43 +16,43 @@ from cluster.command_errors import WrongUsage
 from cluster.errors import InvalidRequest
 from cluster.text_files import utf8_of
 
-Reason = Annotated[str, typer.Option("--reason", help="Why, for those who read `moot access changes`.", metavar="TEXT")]
+Reason = Annotated[str, typer.Option("--reason", help="Reason for the change, for the audit log.", metavar="TEXT")]
 
 
 EVERY_CLIENT: Final = "account"
-"""The audience that Keycloak gives the tokens of all clients."""
+"""The audience that Keycloak puts in the tokens of every client."""
 
 
 @changing("moot access list")
 def add(
     cluster: Cluster,
-    name: Annotated[str, typer.Argument(help="Its name, the second half of its users: staff for alice@staff.", metavar="NAME")],
+    name: Annotated[str, typer.Argument(help="Authority name: staff in alice@staff.", metavar="NAME")],
     by_cluster: Annotated[
-        bool, typer.Option("--cluster", help="The cluster itself signs the tokens of these users: moot token create.")
+        bool, typer.Option("--cluster", help="Let the cluster sign these users' tokens (see `moot token create`).")
     ] = False,
     anonymous: Annotated[
         bool,
         typer.Option(
             "--anonymous",
-            help="Nobody signs anything: requests for pages of --spaces need no token. Without --spaces they need one again.",
+            help="Allow requests without a token for pages of --spaces. Without --spaces, require a token again.",
         ),
     ] = False,
     issuer: Annotated[
         str,
         typer.Option(
             "--issuer",
-            help="These users log in elsewhere, with OpenID Connect: the address of the issuer, as its tokens have it (iss).",
+            help="OpenID Connect issuer URL, exactly as in the iss claim of its tokens.",
             metavar="URL",
         ),
     ] = "",
     audience: Annotated[
-        str, typer.Option("--audience", help="For whom the issuer has to make these tokens (aud).", metavar="AUDIENCE")
+        str, typer.Option("--audience", help="Required audience (aud claim) of the tokens.", metavar="AUDIENCE")
     ] = "",
     keys: Annotated[
         Path | None,
         typer.Option(
             "--keys",
-            help="The public keys of the issuer, a JWK Set, for nodes that do not reach it. Otherwise they fetch them.",
+            help="Issuer's public keys as a JWK Set, for nodes that cannot reach the issuer. By default, nodes fetch them.",
             metavar="FILE.json",
         ),
     ] = None,
@@ -60,8 +60,8 @@ def add(
         Path | None,
         typer.Option(
             "--ca",
-            help="The certificate of the authority that signs that of the issuer, if it is a private one. That of the cluster "
-            "stands before the command: moot --ca FILE authority add.",
+            help="CA certificate of the issuer, if it uses a private CA. The cluster's CA goes before the command: moot"
+            " --ca FILE authority add.",
             metavar="FILE.pem",
         ),
     ] = None,
@@ -69,7 +69,7 @@ def add(
         list[str] | None,
         typer.Option(
             "--spaces",
-            help="Let these users use documents of these spaces only: --spaces chat,cards. Without it those of all.",
+            help="Comma-separated spaces that these users can access. Default: all.",
             metavar="SPACES",
         ),
     ] = None,
@@ -77,7 +77,7 @@ def add(
         str,
         typer.Option(
             "--client-id",
-            help="Let people log in there from pages of the cluster: the id of these pages at the issuer.",
+            help="OAuth client ID at the issuer, which enables login from pages that the cluster serves.",
             metavar="ID",
         ),
     ] = "",
@@ -85,39 +85,43 @@ def add(
         list[str] | None,
         typer.Option(
             "--pages-reach",
-            help="Let these pages connect to further addresses: --pages-reach https://api.login.example.",
+            help="Additional origins that these pages may connect to, such as https://api.login.example.",
             metavar="ORIGINS",
         ),
     ] = None,
     reason: Reason = "",
 ) -> None:
-    """Add an authority to a secure cluster. Users are known by their name and their authority, as alice@staff.
+    """Add an authority (identity provider) to a secure cluster. A user is identified by name and authority, as in alice@staff.
 
-    Its users may use documents, as far as the documents let them. More needs a role: moot access grant.
+    The authority's users can access documents, subject to each document's policies. Anything else requires a role: see `moot
+    access grant`.
 
-    With --issuer people log in at Firebase, Auth0, Keycloak, Supabase or another provider, and show its tokens here. Their name
-    is the id that they have there. Add the same issuer again to change what else you said.
+    With --issuer, users log in at an OpenID Connect provider such as Firebase, Auth0, Keycloak or Supabase, and present its
+    tokens. Their name is their ID at the provider. To change the other options, add the same issuer again.
 
-    With --client-id pages of the cluster have a login: client.login(). Let the issuer send people back to https://NODE/-/login.
+    With --client-id, pages that the cluster serves can call client.login(). Register https://NODE/-/login as a redirect URI at
+    the issuer.
 
-    With --anonymous whoever comes without a token is anyone@NAME. That is for pages and hooks which all the world may use.
+    With --anonymous, a caller without a token acts as anyone@NAME. Use this for public pages and webhooks.
 
-    Exit codes: 0 the cluster has it, from now on or already. 2 the command line or a file is wrong. 3 no node answers.
-    4 refused.
+    Exit codes: 0 added, or already present. 2 invalid usage or file. 3 no node is reachable. 4 rejected.
 
     Example: moot authority add staff --cluster; moot authority add acme --issuer https://login.example/ --audience chat
     """
     signers = (by_cluster, anonymous, bool(issuer)).count(True)
     if signers != 1:
         raise WrongUsage(
-            "who signs the tokens of these users?" if not signers else "the cluster signs these tokens, an issuer, or nobody",
+            "one of --cluster, --issuer or --anonymous is required"
+            if not signers
+            else "--cluster, --issuer and --anonymous are mutually exclusive",
             state="nothing was sent",
-            next_step=f"the cluster: moot authority add {name} --cluster; a provider: --issuer URL --audience AUDIENCE; "
-            "nobody: --anonymous --spaces SPACES",
+            next_step=f"for cluster-signed tokens: moot authority add {name} --cluster; for a provider: --issuer URL"
+            " --audience AUDIENCE; for no tokens: --anonymous --spaces SPACES",
         )
     if bool(issuer) != bool(audience) or (not issuer and (keys or ca or client_id or reach)) or (by_cluster and spaces):
         raise WrongUsage(
-            "--issuer and --audience belong together, and --keys, --ca, --spaces, --client-id and --pages-reach to them",
+            "--issuer and --audience must be used together, and --keys, --ca, --spaces, --client-id and --pages-reach"
+            " require them",
             state="nothing was sent",
             next_step=f"moot authority add {name} --issuer URL --audience AUDIENCE",
         )
@@ -130,50 +134,50 @@ def add(
     answer = cluster.ask("AddAuthority", **request)
     if_json({"authority": name, "changed": answer.changed})
     if not answer.changed:
-        say(f"the cluster has the authority {name} already")
+        say(f"the authority {name} already exists")
     elif issuer:
-        say(f"the cluster knows users of {name}, by the tokens that {issuer} gives them for {audience}")
+        say(f"the cluster accepts users of {name} with tokens that {issuer} issues for {audience}")
         say(f"they may use documents of {', '.join(named) or 'all spaces'}")
         if client_id:
-            say("next: let the issuer send people back to /-/login at the addresses of your pages")
+            say("next: register /-/login at each address of your pages as a redirect URI at the issuer")
     elif anonymous and named:
-        say(f"whoever has no token is anyone@{name} now, in pages of {', '.join(named)}")
+        say(f"callers without a token now act as anyone@{name} in pages of {', '.join(named)}")
     elif anonymous:
         say(f"all pages need a token\nnext: moot authority add {name} --anonymous --spaces SPACES opens those of some spaces")
     else:
-        say(f"the cluster knows users of {name}\nnext: moot token create alice@{name} --ttl 1h")
+        say(f"the cluster accepts users of {name}\nnext: moot token create alice@{name} --ttl 1h")
     if audience == EVERY_CLIENT:
         err.print(
             styled("warning:", "yellow")
-            + " Keycloak makes tokens for `account` for all clients of the realm, so whoever logs in to any of"
+            + " Keycloak issues tokens for `account` to all clients of the realm, so a user who logs in to any of"
         )
-        err.print("them is let in here. Give your client an audience mapper, and add the authority again with that audience.")
+        err.print("them is accepted here. Give your client an audience mapper, and add the authority again with that audience.")
 
 
 @changing("moot access list")
 def remove(
     cluster: Cluster,
-    name: Annotated[str, typer.Argument(help="Its name, as in moot access list.", metavar="NAME")],
+    name: Annotated[str, typer.Argument(help="Authority name, as shown by `moot access list`.", metavar="NAME")],
     reason: Reason = "",
 ) -> None:
-    """Remove an authority. The cluster takes no tokens of its users any more, and ends what they have open.
+    """Remove an authority. The cluster stops accepting its users' tokens and closes their connections.
 
-    Their roles go, too. Documents keep what these users wrote, under their names. So a name never goes to another issuer; the
-    same one can be added again, and then its tokens count that have not expired.
+    The users also lose their roles. Documents keep what they wrote under their names, so the authority's name can never be
+    assigned to a different issuer. If you add the same issuer again, its unexpired tokens become valid again.
 
-    Operators whom you remove so get in again on the machine of a node: moot --node-data DIR.
+    Operators who are locked out can regain access on a node's machine with `moot --node-data DIR`.
 
-    Exit codes: 0 removed. 3 no node answers. 4 refused: there is no authority of this name, or nodes are too old.
+    Exit codes: 0 removed. 3 no node is reachable. 4 rejected: no such authority, or some nodes run an older release.
 
     Example: moot authority remove acme --reason "their keys were stolen"
     """
     answer = cluster.ask("RemoveAuthority", name=name, reason=reason)
     if_json({"authority": name, "changed": answer.changed})
-    say(f"nobody gets in any more as a user of {name}")
+    say(f"the cluster no longer accepts users of {name}")
 
 
 def _key_set(path: Path | None) -> bytes:
-    """The JWK Set in a file; empty for none. Raises WrongUsage, which names the file."""
+    """Read and validate a JWK Set file. Returns empty bytes if there is no path. Raises WrongUsage."""
     if path is None:
         return b""
     from cluster.security.key_sets import read_key_set
@@ -182,7 +186,7 @@ def _key_set(path: Path | None) -> bytes:
         keys = utf8_of(Path(os.path.expanduser(path)).read_bytes())
         read_key_set(keys)
     except (OSError, UnicodeDecodeError) as error:
-        why = error.strerror if isinstance(error, OSError) else "it is no text"
+        why = error.strerror if isinstance(error, OSError) else "it is not a text file"
         raise WrongUsage(f"cannot read {path}: {why}", state="nothing was sent") from None
     except InvalidRequest as error:
         raise WrongUsage(f"{path}: {error.message}", state="nothing was sent") from None

@@ -1,4 +1,4 @@
-"""`moot backup`: what an archive has, whether it is sound, and how a cluster comes back from it."""
+"""`moot backup`: lists and verifies archives, and restores a cluster from one."""
 
 from __future__ import annotations
 
@@ -33,18 +33,19 @@ if TYPE_CHECKING:
 Store = Annotated[
     str,
     typer.Argument(
-        help="The setting `archive` of the nodes: a folder, or s3://BUCKET/PREFIX, gs://... or az://...", metavar="STORE"
+        help="Archive location, as in the nodes' `archive` setting: a directory, s3://BUCKET/PREFIX, gs://... or az://...",
+        metavar="STORE",
     ),
 ]
-ClusterId = Annotated[str, typer.Option("--cluster", help="The id of the cluster, if several have written there.")]
+ClusterId = Annotated[str, typer.Option("--cluster", help="Cluster ID, if the store holds several archives.")]
 
 
 @command
 def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = False) -> Exit:
-    """List the clusters that have an archive there, and from when to when each can be restored.
+    """List the clusters that have an archive in a store, and the time range to which each can be restored.
 
-    Exit codes: 0 all of them can be restored. 1 there is none, or one cannot. 2 the store or its keys are wrong. 3 the store
-    does not answer.
+    Exit codes: 0 all can be restored. 1 there is no archive, or one cannot be restored. 2 invalid store or credentials. 3 the
+    store is unreachable.
 
     Example: moot backup list s3://backups/moot
     """
@@ -69,9 +70,9 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
 
 @command
 def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machine: MachineCredentials = False) -> Exit:
-    """Read a whole archive, and name every object that is missing, damaged or of another cluster.
+    """Read an entire archive, and report every object that is missing, corrupt or from another cluster.
 
-    Exit codes: 0 everything is sound. 1 something is wrong. 2 the store or its keys are wrong. 3 the store does not answer.
+    Exit codes: 0 the archive is intact. 1 problems were found. 2 invalid store or credentials. 3 the store is unreachable.
 
     Example: moot backup verify s3://backups/moot
     """
@@ -91,7 +92,7 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
         if catalog.files:
             say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
     elif plan is None:
-        say("a restore is refused: `moot backup restore --dry-run` says why, and which option helps")
+        say("the archive cannot be restored as is: `moot backup restore --dry-run` shows why, and which option helps")
     say_unarchived(catalog.files_unarchived)
     say_cut(row)
     return Exit.DONE if sound else Exit.NO
@@ -101,47 +102,49 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
 def restore(
     store: Store,
     directory: Annotated[
-        Path, typer.Argument(help="The data directory that is made. It must not exist, or be empty.", metavar="DIRECTORY")
+        Path, typer.Argument(help="Data directory to create. If it exists, it must be empty.", metavar="DIRECTORY")
     ],
     at: Annotated[
         str,
         typer.Option(
-            "--at", help="Restore an earlier moment: '2026-12-24 18:30', in UTC unless it says otherwise.", metavar="TIME"
+            "--at", help="Point in time to restore to, such as '2026-12-24 18:30'. Default time zone: UTC.", metavar="TIME"
         ),
     ] = "",
     latest: Annotated[
         bool,
-        typer.Option("--latest", help="Restore all that each shard has. Messages between documents may be lost or repeated."),
+        typer.Option(
+            "--latest", help="Restore each shard to its last entry. Messages between documents may be lost or duplicated."
+        ),
     ] = False,
     before_gaps: Annotated[
         bool,
-        typer.Option("--before-gaps", help="End a shard whose log lacks entries before them, and lose its later commands."),
+        typer.Option("--before-gaps", help="Stop each shard before the first gap in its log, and discard its later commands."),
     ] = False,
     skip_unreadable: Annotated[
         bool,
-        typer.Option("--skip-unreadable", help="Give up the commands and documents that only unreadable objects may have."),
+        typer.Option("--skip-unreadable", help="Discard commands and documents that may exist only in unreadable objects."),
     ] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan, and write nothing.")] = False,
-    node_id: Annotated[str, typer.Option("--node-id", help="The name of the node that will have it.")] = "n1",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan without writing anything.")] = False,
+    node_id: Annotated[str, typer.Option("--node-id", help="Name of the new node.")] = "n1",
     cluster: ClusterId = "",
     key_file: KeyFile = "",
     machine: MachineCredentials = False,
 ) -> None:
-    """Restore a lost cluster, as the data directory of one new node that holds everything.
+    """Restore a cluster from its archive into the data directory of a single new node.
 
-    Start that node, and others join it. It has all documents and sessions, spaces with their code, and who may do what. Nodes
-    may have the names of old ones. The restored cluster has a new id, and never writes into the archive of the old one.
+    Start that node, then join other nodes to it. It has all documents, sessions, spaces with their code, and roles. Nodes may
+    reuse old names. The restored cluster has a new ID and never writes to the old cluster's archive.
 
-    The shards end at the newest consistent cut: no document has received a message that its sender has not sent, or an answer
-    that its target has not given. The command reports what that leaves out.
+    Shards are restored to the latest consistent cut: no document has received a message that its sender has not sent, or a
+    response that its target has not given. The command reports what this omits.
 
-    With --at it has everything as it was at that moment, for example before a bad deployment.
+    Use --at for point-in-time recovery, for example to a time before a bad deployment.
 
-    Make sure that no node of the old cluster runs: clients could use both. No alarm rings, and no ask is handed out, until you
-    type `moot backup release`.
+    Make sure that no node of the old cluster is running, or clients could use both clusters. Alarms do not fire and asks are
+    not dispatched until you run `moot backup release`.
 
-    Exit codes: 0 the directory is complete, or the plan is printed. 2 the command line, the store or its keys are wrong. 3 the
-    store does not answer. 4 the directory is not empty. 6 something is missing in the archive, or the disk is full.
+    Exit codes: 0 restored, or the plan was printed. 2 invalid usage, store or credentials. 3 the store is unreachable. 4 the
+    directory is not empty. 6 the archive is incomplete, or the disk is full.
 
     Example: moot backup restore s3://backups/moot /var/lib/moot/n1
     """
@@ -161,7 +164,7 @@ def restore(
                 archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable, read_files=dry_run
             )
         except InvalidRequest as error:
-            raise WrongUsage(error.message, next_step="name a later moment with --at") from None
+            raise WrongUsage(error.message, next_step="pass a later time to --at") from None
     row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}
     extent = f"{counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC"
     row["files_unarchived"] = plan.catalog.files_unarchived
@@ -175,7 +178,7 @@ def restore(
         return
     number = place.numbered(cluster)
     existed = directory.exists()
-    os.umask(ONLY_OWNER)  # for the files of RocksDB
+    os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
     written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
     try:
         with progress("restoring", len(plan.objects)) as advance, closing(written):
@@ -192,8 +195,8 @@ def restore(
         say("the cluster is secure, and has new secrets: its users need new tokens")
     say(f"next: {start}")
     if plan.files:
-        say(f"files of more than 256 KiB come while the node runs, if its `archive` is {store}")
-    say("alarms and asks are held until you have looked at it: moot backup release")
+        say(f"files larger than 256 KiB are downloaded while the node runs, if its `archive` setting is {store}")
+    say("alarms and asks are suspended; check the data, then run: moot backup release")
 
 
 @changing("moot status")
@@ -201,27 +204,25 @@ def release(
     cluster: Cluster,
     per_second: Annotated[
         int,
-        typer.Option(
-            "--per-second", help="How many missed alarms ring in a second, in the whole cluster.", min=1, max=1_000_000
-        ),
+        typer.Option("--per-second", help="Cluster-wide rate at which overdue alarms fire, per second.", min=1, max=1_000_000),
     ] = 100,
 ) -> None:
-    """Let alarms ring and asks be handed out again, after a restore.
+    """Resume alarms and asks after a restore.
 
-    Alarms that were due meanwhile ring first, in the order of their times, and at a limited rate, because what they do may call
-    people and other systems. Repeated ones ring once. Repeat the command to change the rate.
+    Overdue alarms fire first, in order of their due times. They are rate-limited because their handlers may contact users and
+    external systems. A recurring alarm fires only once. To change the rate, run the command again.
 
-    Exit codes: 0 released. 3 no node answers. 4 this cluster was not restored. 5 not known: moot status.
+    Exit codes: 0 released. 3 no node is reachable. 4 this cluster was not restored. 5 outcome unknown: check `moot status`.
 
     Example: moot backup release --per-second 20
     """
     cluster.ask("ReleaseAlarms", per_second=per_second)
     if_json({"released": True, "per_second": per_second})
-    say(f"asks are handed out, and alarms ring: those that were missed first, {per_second} a second")
+    say(f"asks and alarms are resumed; overdue alarms fire first, at {per_second} per second")
 
 
 def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
-    """The catalog of the newest moment, and its plan if there is one. Otherwise the catalog says why not."""
+    """Return the latest catalog and its restore plan. If there is no plan, the catalog's problems explain why."""
     from cluster.restore.restore import draft_restore, refuse_losses
 
     try:
@@ -235,15 +236,15 @@ def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
 
 
 def _moment_ms(text: str) -> float:
-    """Unix milliseconds. Raises CommandFailed."""
+    """Parse an ISO 8601 time into Unix milliseconds. Raises CommandFailed."""
     try:
         found = datetime.fromisoformat(text.strip())
     except ValueError:
-        raise WrongUsage(f"{text!r} is no time", next_step="write for example --at '2026-12-24 18:30'") from None
+        raise WrongUsage(f"{text!r} is not a valid time", next_step="for example: --at '2026-12-24 18:30'") from None
     at = found if found.tzinfo is not None else found.replace(tzinfo=UTC)
     if at.timestamp() > time.time():
         raise WrongUsage(
-            f"{text} is still to come", next_step="times are in UTC, unless they say otherwise: 2026-12-24T18:30+01:00"
+            f"{text} is in the future", next_step="times are in UTC unless they have an offset: 2026-12-24T18:30+01:00"
         )
     return at.timestamp() * 1000
 
@@ -252,17 +253,17 @@ def _moment_ms(text: str) -> float:
 
 
 def _check_empty(directory: Path) -> None:
-    """Raises CommandFailed."""
+    """Raise CommandFailed unless the directory is empty or does not exist."""
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise Refused(
             f"{directory} is not empty",
-            next_step="name a new directory: nothing is restored over data that is there",
+            next_step="choose a new directory: a restore never overwrites existing data",
             reason="NOT_EMPTY",
         )
 
 
 def _clear(directory: Path, existed: bool) -> None:
-    """Remove what an unfinished restore has written."""
+    """Remove the files of an unfinished restore."""
     for each in directory.iterdir() if directory.exists() else ():
         shutil.rmtree(each) if each.is_dir() else each.unlink()
     if not existed and directory.exists():
@@ -273,8 +274,12 @@ def _clear(directory: Path, existed: bool) -> None:
 
 
 def _row(cluster: str, catalog: Catalog, plan: Plan | None) -> dict[str, Any]:
-    """oldest_ms: the first moment that --at takes. missing: why shards cannot be restored. gaps: entries that only earlier
-    moments need. problems: by object.
+    """Describe an archive for --json.
+
+    oldest_ms: the earliest time that --at accepts.
+    missing: why shards cannot be restored.
+    gaps: missing entries that only restores to earlier times need.
+    problems: error messages by object name.
     """
     found, missing = catalog.pasts()
     return {
@@ -295,9 +300,9 @@ def _yes(can: bool) -> Text:
 
 
 def _say_wrong(row: dict[str, Any]) -> None:
-    if wants_json():  # the row has all of it
+    if wants_json():  # the JSON row already includes this
         return
     for text in dict.fromkeys([*row["missing"], *row["problems"].values()]):
         err.print(f"{row['cluster']}: {text}", style="red", soft_wrap=True)
     for text in row["gaps"]:
-        err.print(f"{row['cluster']}: {text}; newer moments do not need them", soft_wrap=True)
+        err.print(f"{row['cluster']}: {text}; restores to later times do not need them", soft_wrap=True)

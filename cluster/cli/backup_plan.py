@@ -1,4 +1,4 @@
-"""How `moot backup` shows the plan of a restore: the source and end of each shard, and what the consistent cut leaves out."""
+"""Prints the plan of a restore: the source and last entry of each shard, and what the consistent cut omits."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ if TYPE_CHECKING:
 
 _LEFT_OUT = {
     True: "a consistent restore leaves out what `restore --latest` would include",
-    False: "no restore includes these commands, because the archive lacks the split that created their shard",
+    False: "no restore includes these commands, because the split that created their shard is missing from the archive",
 }
 
 
 def shard_rows(plan: Plan) -> list[dict[str, Any]]:
-    """One row for each restored shard. start, end: its key hashes. base: its folder in the archive; empty if the log is
-    replayed from the first entry.
+    """Return one row for each restored shard.
+
+    start, end: the shard's hash range.
+    base: the directory of its base backup; empty if the log is replayed from the first entry.
     """
     return [
         {
@@ -35,8 +37,12 @@ def shard_rows(plan: Plan) -> list[dict[str, Any]]:
 
 
 def cut_fields(plan: Plan | None) -> dict[str, Any]:
-    """left_out, unverified, healed, hidden, lost: see `Plan`. erased: how many documents are omitted because of a later
-    erasure. erased_histories: how many of those still existed. before_gaps: see `Catalog`.
+    """Return the --json fields that describe what a restore omits.
+
+    left_out, unverified, healed, hidden, lost: as in `Plan`.
+    erased: the number of documents that are omitted because they were erased later.
+    erased_histories: how many of those had only their history erased.
+    before_gaps: as in `Catalog`.
     """
     if plan is None:
         lists = ("before_gaps", "left_out", "unverified", "healed", "hidden", "lost")
@@ -65,10 +71,13 @@ def say_shards(rows: list[dict[str, Any]]) -> None:
 
 
 def say_unarchived(count: int) -> None:
-    """Warn of large files that replayed commands bring, and the archive lacks."""
+    """Warn about large files that replayed commands reference but that are missing from the archive."""
     if count:
         files = counted(count, "file")
-        say(f"the archive lacks {files} that recent commands bring: still on the way, refused by a document, or lost", "yellow")
+        say(
+            f"the archive is missing {files} that recent commands reference: still uploading, refused by a document, or lost",
+            "yellow",
+        )
 
 
 def say_cut(row: dict[str, Any], prefix: str = "") -> None:
@@ -77,7 +86,7 @@ def say_cut(row: dict[str, Any], prefix: str = "") -> None:
         lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "all its commands"
         say(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
     for each in row["hidden"]:
-        say(f"{prefix}shard {each['shard']} loses any later commands that {each['object']} has", "yellow")
+        say(f"{prefix}shard {each['shard']} loses any later commands in {each['object']}", "yellow")
     for document in row["lost"]:
         say(f"{prefix}{document} is lost with its pack", "yellow")
     for in_latest, heading in _LEFT_OUT.items():
@@ -92,7 +101,7 @@ def say_cut(row: dict[str, Any], prefix: str = "") -> None:
         say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
     if row["erased_histories"]:
         living = counted(row["erased_histories"], "document")
-        say(f"{prefix}that includes {living} whose history alone was erased: an earlier state may reveal it", "yellow")
+        say(f"{prefix}that includes {living} of which only the history was erased: an earlier state could reveal it", "yellow")
     for reason in row["unverified"]:
         say(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
     for document in row["healed"]:

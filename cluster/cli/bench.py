@@ -1,4 +1,4 @@
-"""`moot bench`: measures the speed and the cost of a local cluster. The benchmarks are in chaos/bench/."""
+"""`moot bench`: measures the performance of a local cluster. The benchmarks are in chaos/bench/."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 WAYS: Final = ("session", "session_tls", "unary", "unary_tls", "calls", "echo", "etcd")
-"""How `moot bench send` sends, in the order in which it shows the results."""
+"""The transports that `moot bench send` measures, in display order."""
 
-Nodes = Annotated[int, typer.Option("--nodes", help="Nodes of the cluster.", min=1, max=7)]
-Seconds = Annotated[float, typer.Option("--seconds", help="Length of each measurement.", min=0.2)]
-Seed = Annotated[int | None, typer.Option("--seed", help="Seed of the random moments.")]
+Nodes = Annotated[int, typer.Option("--nodes", help="Number of nodes.", min=1, max=7)]
+Seconds = Annotated[float, typer.Option("--seconds", help="Duration of each measurement, in seconds.", min=0.2)]
+Seed = Annotated[int | None, typer.Option("--seed", help="Random seed for the timing of faults.")]
 InFolder = Annotated[
     Path | None,
     typer.Option(
         "--folder",
-        help="Folder for the data, on the disk to measure. Default: a temporary directory.",
+        help="Data directory, on the disk to measure. Default: a temporary directory.",
         exists=True,
         file_okay=False,
         writable=True,
@@ -39,32 +39,34 @@ InFolder = Annotated[
 @command
 def send(
     nodes: Nodes = 3,
-    shards: Annotated[int, typer.Option("--shards", help="Shards. etcd is one Raft group.", min=1, max=SHARDS_MAX)] = 1,
+    shards: Annotated[
+        int, typer.Option("--shards", help="Number of shards. etcd always has one Raft group.", min=1, max=SHARDS_MAX)
+    ] = 1,
     seconds: Seconds = 10.0,
-    levels: Annotated[str, typer.Option("--levels", help="Messages in flight, comma-separated.")] = "1,256,1000",
-    repeat: Annotated[int, typer.Option("--repeat", help="Runs of each level; medians are shown.", min=1)] = 3,
-    documents: Annotated[int, typer.Option("--documents", help="Documents to spread over. etcd gets one key.", min=1)] = 1,
-    unary: Annotated[
-        bool, typer.Option("--unary/--no-unary", help="Also send each message with a unary call of its own.")
-    ] = True,
-    against: Annotated[str, typer.Option("--against", help="etcd: measure it too, in turn, and show the ratio.")] = "",
-    tls: Annotated[
-        bool, typer.Option("--tls", help="Measure a secure cluster too, in turn, and show the ratio of the CPU time.")
-    ] = False,
+    levels: Annotated[
+        str, typer.Option("--levels", help="Concurrency levels (messages in flight), comma-separated.")
+    ] = "1,256,1000",
+    repeat: Annotated[int, typer.Option("--repeat", help="Number of runs per level; medians are shown.", min=1)] = 3,
+    documents: Annotated[
+        int, typer.Option("--documents", help="Number of documents to write to. etcd uses one key.", min=1)
+    ] = 1,
+    unary: Annotated[bool, typer.Option("--unary/--no-unary", help="Also measure one unary call per message.")] = True,
+    against: Annotated[str, typer.Option("--against", help="System to compare with: etcd.")] = "",
+    tls: Annotated[bool, typer.Option("--tls", help="Also measure a secure cluster, and show the ratio of CPU times.")] = False,
     folder: InFolder = None,
 ) -> None:
-    """Measure the rate and latency of acknowledged messages, and the CPU time for each.
+    """Measure write throughput, latency and CPU time per message.
 
-    fsync is on, and messages have 100 bytes. `session` is the pipelined stream, which sends batches; `unary` is one call for
-    each message, from the Python client. h2load sends to etcd through its gRPC API, and the same way to Moot (`calls`) and to
-    a bare server of grpc.aio (`echo`), which does nothing else. Debian packages: etcd-server, nghttp2-client.
+    Messages are 100 bytes and fsync is enabled. `session` is the pipelined, batching stream, and `unary` makes one call per
+    message; both use the Python client. h2load calls etcd through its gRPC API, and calls Moot (`calls`) and a bare grpc.aio
+    echo server (`echo`) in the same way. Debian packages: etcd-server, nghttp2-client.
 
-    Exit codes: 0 measured. 1 a run failed. 2 wrong command line, or a program is missing.
+    Exit codes: 0 success. 1 a run failed. 2 invalid usage, or a program is missing.
 
     Example: moot bench send --seconds 5 --levels 1,256 --against etcd
     """
     if against not in ("", "etcd"):
-        raise WrongUsage(f"--against knows etcd, not {against!r}")
+        raise WrongUsage(f"--against must be etcd, not {against!r}")
     wanted = _levels(levels)
     from chaos.bench.send import bench_send
 
@@ -85,7 +87,7 @@ def send(
 
 
 def _levels(text: str) -> tuple[int, ...]:
-    """The value of --levels. Raises WrongUsage."""
+    """Parse the value of --levels. Raises WrongUsage."""
     wanted = tuple(int(part) for part in text.split(",") if part.strip().isdecimal() and int(part))
     if not wanted or len(wanted) != len(text.split(",")):
         raise WrongUsage(f"--levels {text!r} is not a list of numbers")
@@ -98,8 +100,9 @@ def measured(
     *arguments: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Run a benchmark in a new folder below this one. With --json, print its result. Raises CommandFailed for the failures that
-    benchmarks expect.
+    """Run a benchmark in a temporary directory under `folder`, and print its result if --json is set.
+
+    Raises CommandFailed for expected benchmark failures.
     """
     from chaos.bench.h2load import ToolMissing
     from chaos.bench.measuring import RunFailed
@@ -151,8 +154,8 @@ def _show_send(found: dict[str, Any]) -> None:
 
 
 def _cpu_cells(values: dict[str, Any]) -> tuple[str, str, str]:
-    """The CPU time for a message: of all processes, of the client, and of each node."""
-    if "cpu_us_per_message" not in values:  # h2load has sent, and only the servers were measured
+    """Return the CPU time per message of all processes, of the client, and of each node."""
+    if "cpu_us_per_message" not in values:  # with h2load as the client, only the servers are measured
         servers = values.get("servers_cpu_us_per_message")
         return "", "", "" if servers is None else f"{servers:.0f}"
     cpu = {name: f"{value:.0f}" for name, value in values["cpu_us_per_message"].items()}
@@ -161,25 +164,25 @@ def _cpu_cells(values: dict[str, Any]) -> tuple[str, str, str]:
 
 @command
 def flood(
-    others: Annotated[int, typer.Option("--others", help="Principals beside the one that floods.", min=1, max=500)] = 8,
+    others: Annotated[int, typer.Option("--others", help="Number of principals besides the flooding one.", min=1, max=500)] = 8,
     limit: Annotated[
         int,
         typer.Option(
             "--limit",
-            help="principal_operations_per_second. Default: a third of what a flood gets alone.",
+            help="Value of principal_operations_per_second. Default: a third of the flood's throughput when it runs alone.",
             min=0,
             show_default=False,
         ),
     ] = 0,
     seconds: Seconds = 3.0,
-    repeat: Annotated[int, typer.Option("--repeat", help="Runs of each kind, in turn; medians are shown.", min=1)] = 3,
+    repeat: Annotated[int, typer.Option("--repeat", help="Number of runs per variant; medians are shown.", min=1)] = 3,
     folder: InFolder = None,
 ) -> Exit:
-    """Measure what others keep of a node while one principal sends as much as it can.
+    """Measure the throughput that other principals retain while one principal floods a node.
 
-    It also finds a limit for your machine, which keeps a flood from taking more than a third.
+    The benchmark also finds a rate limit for this machine that caps the flood at a third of the node's throughput.
 
-    Exit codes: 0 measured, and the others keep at least half. 1 they keep less, or a run failed. 2 wrong command line.
+    Exit codes: 0 the others retain at least half. 1 they retain less, or a run failed. 2 invalid usage.
 
     Example: moot bench flood --seconds 2
     """
@@ -187,9 +190,9 @@ def flood(
 
     found = measured(bench_flood, folder, others=others, seconds=seconds, repeat=repeat, limit=limit)
     kept = found["kept_percent"]
-    shown = table("the others", ">acked/s", ">they keep", ">the flood gets")
+    shown = table("other principals", ">acked/s", ">retained", ">flood rate")
     shown.add("alone", f"{found['others_per_s']['alone']:,}", "", "")
-    for name, text in (("limited", "beside a flood"), ("unlimited", "beside a flood without limits")):
+    for name, text in (("limited", "during a flood"), ("unlimited", "during a flood without limits")):
         rates = f"{found['others_per_s'][name]:,}", f"{kept[name]} %", f"{found['flood_per_s'][name]:,}/s"
         shown.add(text, *rates)
     out.print(shown)
@@ -199,14 +202,14 @@ def flood(
 
 @command
 def runaways(
-    count: Annotated[int, typer.Option("--count", help="How many of the runaways to run.", min=1, max=50)] = 50,
+    count: Annotated[int, typer.Option("--count", help="Number of runaway cases to run.", min=1, max=50)] = 50,
     folder: InFolder = None,
 ) -> Exit:
-    """Measure how long a document waits while handlers, views and policies on its shard run away.
+    """Measure how long runaway handlers, views and policies delay another document on the same shard.
 
-    Three nodes run with the default limits, and charge no steps, so only their guard ends a runaway.
+    Three nodes run with the default limits but without step metering, so only their CPU and memory guard stops a runaway.
 
-    Exit codes: 0 the longest wait was at most 2 s. 1 it was longer, a node ended, or a shard halted. 2 wrong command line.
+    Exit codes: 0 the longest delay was at most 2 s. 1 it was longer, a node exited, or a shard halted. 2 invalid usage.
 
     Example: moot bench runaways --count 10
     """
@@ -223,16 +226,18 @@ def runaways(
 
 @command
 def strangers(
-    connections: Annotated[int, typer.Option("--connections", help="Connections of strangers.", min=1, max=1_000)] = 10,
+    connections: Annotated[
+        int, typer.Option("--connections", help="Number of unauthenticated connections.", min=1, max=1_000)
+    ] = 10,
     seconds: Seconds = 5.0,
     folder: InFolder = None,
 ) -> Exit:
-    """Measure what callers without an account cost a node, and whether visitors beside them get their answers.
+    """Measure the memory that unauthenticated clients cost a node, and whether other clients are still served.
 
-    The strangers begin requests of one kind after the other, and finish none or read no answers. The visitors come from the
-    same address.
+    For each kind of request in turn, the unauthenticated clients start requests and never finish them or never read the
+    responses. Well-behaved visitors connect from the same address.
 
-    Exit codes: 0 the node grew by at most 32 MiB, and each visitor had an answer. 1 not so, or a run failed.
+    Exit codes: 0 the node grew by at most 32 MiB, and every visitor got a response. 1 otherwise, or a run failed.
 
     Example: moot bench strangers --connections 10
     """
@@ -240,9 +245,7 @@ def strangers(
 
     found = measured(bench_strangers, folder, connections=connections, seconds=seconds)
     kinds = found["kinds"]
-    shown = table(
-        "left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "the first of them"
-    )
+    shown = table("left unfinished", ">begun", ">node grew by MiB", ">visits", ">longest ms", ">unanswered", "first unanswered")
     for name, row in kinds.items():
         figures = (f"{row[each]:,}" for each in ("begun", "mib", "visits", "longest_ms", "unanswered"))
         shown.add(name, *figures, row["first_unanswered"])
@@ -253,32 +256,36 @@ def strangers(
 
 @command
 def watch(
-    viewers: Annotated[int, typer.Option("--viewers", help="Pages, each with its own WebSocket.", min=1, max=15_000)] = 1_000,
-    documents: Annotated[int, typer.Option("--documents", help="Documents that they share.", min=1)] = 1,
-    rate: Annotated[int, typer.Option("--rate", help="Deltas a second, for all pages together.", min=1)] = 10_000,
+    viewers: Annotated[
+        int, typer.Option("--viewers", help="Number of pages, each with its own WebSocket.", min=1, max=15_000)
+    ] = 1_000,
+    documents: Annotated[int, typer.Option("--documents", help="Number of documents that the pages watch.", min=1)] = 1,
+    rate: Annotated[int, typer.Option("--rate", help="Total deltas per second across all pages.", min=1)] = 10_000,
     nodes: Nodes = 1,
     seconds: Seconds = 10.0,
-    repeat: Annotated[int, typer.Option("--repeat", help="Runs, each with a new cluster; medians are shown.", min=1)] = 3,
+    repeat: Annotated[
+        int, typer.Option("--repeat", help="Number of runs, each on a new cluster; medians are shown.", min=1)
+    ] = 3,
     stuck: Annotated[
-        int, typer.Option("--stuck", help="Further pages that never read. They add a minute; 0 for none.", min=0, max=1_000)
+        int, typer.Option("--stuck", help="Number of extra pages that never read. Adds a minute unless 0.", min=0, max=1_000)
     ] = 100,
-    away: Annotated[bool, typer.Option("--away", help="Open no page at the node that leads the documents.")] = False,
+    away: Annotated[bool, typer.Option("--away", help="Connect no page to the node that leads the documents.")] = False,
     folder: InFolder = None,
 ) -> None:
-    """Measure what pages cost that watch documents while these change.
+    """Measure the cost and latency of streaming changes to pages that watch documents.
 
-    A delta is one change for one page. Its time goes from the call that sends the change to the page's socket. On a busy
-    machine much of it is spent waiting for a processor, so it is shown without that too. Pages that never read get large
-    changes, and ask for more all the time.
+    A delta is one change sent to one page. Its latency runs from the write call to the page's socket. On a busy machine much of
+    that is run-queue delay, so latency is also shown without it. Stuck pages, which never read, receive large changes and keep
+    requesting more.
 
-    Exit codes: 0 measured. 1 a run failed. 2 wrong command line.
+    Exit codes: 0 success. 1 a run failed. 2 invalid usage.
 
     Example: moot bench watch --viewers 1000 --rate 10000
     """
     from chaos.bench.watch import bench_watch
 
     if away and nodes == 1:
-        raise WrongUsage("--away needs a second node: add --nodes 3")
+        raise WrongUsage("--away requires a second node: add --nodes 3")
     found = measured(
         bench_watch,
         folder,
@@ -306,15 +313,15 @@ def watch(
 
 @command
 def recover(
-    messages: Annotated[int, typer.Option("--messages", help="Messages to replay.", min=1)] = 100_000,
+    messages: Annotated[int, typer.Option("--messages", help="Number of messages to replay.", min=1)] = 100_000,
     nodes: Nodes = 3,
     folder: InFolder = None,
 ) -> None:
-    """Measure how fast nodes recover from their logs.
+    """Measure how fast nodes recover by replaying their logs.
 
-    It sends messages to one document with checkpoints off, kills all nodes at once, and starts them again.
+    The benchmark sends messages to one document with checkpoints disabled, kills all nodes simultaneously, and restarts them.
 
-    Exit codes: 0 measured, and everything came back. 1 it did not.
+    Exit codes: 0 all data was recovered. 1 it was not.
 
     Example: moot bench recover --messages 20000
     """
@@ -322,27 +329,28 @@ def recover(
 
     found = measured(bench_recover, folder, messages=messages, nodes=nodes)
     sent = f"{counted(found['messages'], 'message')} to one document, sent at {found['sent_per_s']:,}/s"
-    say(f"{sent}; {counted(nodes, 'node')} killed at once")
+    say(f"{sent}; {counted(nodes, 'node')} killed simultaneously")
     say(f"{found['restart_to_gateway_s']:8.2f} s from start to the first answer of a gateway")
     say(f"{found['restart_to_read_s']:8.2f} s from start to a linearizable read of the last state")
     say(f"{found['restart_to_all_replicas_s']:8.2f} s until all replicas had it")
-    say(f"{found['replayed_per_s']:8,} commands replayed for each second in between")
+    say(f"{found['replayed_per_s']:8,} commands replayed per second")
 
 
 @command
 def failover(
-    kills: Annotated[int, typer.Option("--kills", help="How often each kind is done.", min=1)] = 20,
-    kinds: Annotated[str, typer.Option("--kinds", help="What happens to the leader, comma-separated.")] = "kill,pause,transfer",
-    against: Annotated[str, typer.Option("--against", help="etcd: measure it too, and show the ratio.")] = "",
+    kills: Annotated[int, typer.Option("--kills", help="Number of failovers of each kind.", min=1)] = 20,
+    kinds: Annotated[str, typer.Option("--kinds", help="Kinds of leader loss, comma-separated.")] = "kill,pause,transfer",
+    against: Annotated[str, typer.Option("--against", help="System to compare with: etcd.")] = "",
     seed: Seed = None,
     folder: InFolder = None,
 ) -> None:
-    """Measure how long writes are not acknowledged after a leader is lost.
+    """Measure how long writes are unavailable after a leader is lost.
 
-    The leader is killed (kill -9), paused, or transfers its leadership. Writes go at a fixed rate to the two nodes that do not
-    lead; each is sent once and does not wait for earlier ones. fsync is on. At the end every acknowledged write must be there.
+    The leader is killed (kill -9) or paused, or transfers its leadership. Writes go to the two followers at a fixed rate,
+    without retries and without waiting for earlier writes. fsync is enabled. At the end, every acknowledged write must be
+    present.
 
-    Exit codes: 0 measured, nothing lost. 1 a run failed. 2 wrong command line, or a program is missing.
+    Exit codes: 0 success, nothing lost. 1 a run failed. 2 invalid usage, or a program is missing.
 
     Example: moot bench failover --kills 5 --kinds kill --against etcd
     """
@@ -350,7 +358,7 @@ def failover(
 
     wanted = tuple(kinds.split(","))
     if against not in ("", "etcd") or not set(wanted) <= set(KINDS):
-        why = f"--against knows etcd, --kinds knows {', '.join(KINDS)}"
+        why = f"--against must be etcd, and --kinds must be among {', '.join(KINDS)}"
         raise WrongUsage(why)
     found = measured(bench_failover, folder, kills=kills, kinds=wanted, etcd=against == "etcd", seed=seed)
     shown = table("the leader", "of", ">median ms", ">longest ms", ">shortest ms")
@@ -363,26 +371,26 @@ def failover(
 
 @command
 def gossip(
-    rounds: Annotated[int, typer.Option("--rounds", help="How often a member is killed.", min=1)] = 10,
-    against: Annotated[str, typer.Option("--against", help="serf: measure it too, and show the ratio.")] = "",
+    rounds: Annotated[int, typer.Option("--rounds", help="Number of times to kill a node.", min=1)] = 10,
+    against: Annotated[str, typer.Option("--against", help="System to compare with: serf.")] = "",
     seed: Seed = None,
     folder: InFolder = None,
 ) -> None:
-    """Measure how soon the other nodes notice that a node was killed (kill -9).
+    """Measure how long nodes take to detect that a node was killed (kill -9).
 
-    The time ends when both of them believe that it is dead. serf runs as three agents with its defaults for a local network
-    (Debian package: serf).
+    The measurement ends when both remaining nodes consider it dead. serf runs as three agents with its LAN defaults (Debian
+    package: serf).
 
-    Exit codes: 0 measured. 1 a run failed. 2 wrong command line, or a program is missing.
+    Exit codes: 0 success. 1 a run failed. 2 invalid usage, or a program is missing.
 
     Example: moot bench gossip --rounds 5 --against serf
     """
     from chaos.bench.gossip import bench_gossip
 
     if against not in ("", "serf"):
-        raise WrongUsage(f"--against knows serf, not {against!r}")
+        raise WrongUsage(f"--against must be serf, not {against!r}")
     found = measured(bench_gossip, folder, rounds=rounds, serf=against == "serf", seed=seed)
-    shown = table("held dead by both others", ">median ms", ">longest ms", ">shortest ms")
+    shown = table("detected by both peers", ">median ms", ">longest ms", ">shortest ms")
     for name in [name for name in ("moot", "serf") if name in found]:
         shown.add(name, *(f"{found[name][which]:,.0f}" for which in ("p50_ms", "max_ms", "min_ms")))
     out.print(shown)
@@ -390,19 +398,19 @@ def gossip(
 
 @command
 def idle(
-    groups: Annotated[int, typer.Option("--groups", help="Raft groups of documents.", min=1, max=SHARDS_MAX)] = 10_000,
+    groups: Annotated[int, typer.Option("--groups", help="Number of Raft groups.", min=1, max=SHARDS_MAX)] = 10_000,
     nodes: Nodes = 3,
     seconds: Seconds = 30.0,
     wakes: Annotated[
-        int, typer.Option("--wakes", help="How many sleeping groups to use once afterwards.", min=0, max=1000)
+        int, typer.Option("--wakes", help="Number of idle groups to wake after the measurement.", min=0, max=1000)
     ] = 5,
     folder: InFolder = None,
 ) -> None:
-    """Measure the CPU and memory that unused Raft groups cost.
+    """Measure the CPU and memory cost of idle Raft groups.
 
-    A cluster with only three groups is measured first, in the same way, to show the cost of the nodes themselves.
+    A cluster with only three groups is measured first as a baseline.
 
-    Exit codes: 0 measured. 1 groups stayed without a leader, or a node ended.
+    Exit codes: 0 success. 1 some groups elected no leader, or a node exited.
 
     Example: moot bench idle --groups 1000 --seconds 10
     """
@@ -423,17 +431,17 @@ def idle(
 
 @command
 def aggregate(
-    documents: Annotated[int, typer.Option("--documents", help="Documents that are counted.", min=100)] = 10_000,
-    shards: Annotated[int, typer.Option("--shards", help="Shards of documents.", min=1, max=SHARDS_MAX)] = 8,
+    documents: Annotated[int, typer.Option("--documents", help="Number of documents to aggregate.", min=100)] = 10_000,
+    shards: Annotated[int, typer.Option("--shards", help="Number of shards.", min=1, max=SHARDS_MAX)] = 8,
     seconds: Seconds = 3.0,
     folder: InFolder = None,
 ) -> None:
-    """Measure how long it takes to ask for an aggregate over many documents, and check the answer.
+    """Measure the latency of an aggregate query over many documents, and verify its result.
 
-    Documents change meanwhile, a shard is split, and one of three nodes is killed (kill -9). In the end every document is read
-    by itself: the aggregate must be what they have together.
+    During the run, documents change, a shard is split, and one of three nodes is killed (kill -9). At the end, every document
+    is read individually, and the aggregate must match.
 
-    Exit codes: 0 measured, and the answer was right. 1 it was not, or a run failed.
+    Exit codes: 0 the result was correct. 1 it was not, or a run failed.
 
     Example: moot bench aggregate --documents 10000
     """
@@ -449,25 +457,25 @@ def aggregate(
     ):
         shown.add(what, f"{found[name]:,.1f}")
     out.print(shown)
-    say(f"equal to what {counted(documents, 'document')} have, read one by one", "dim")
+    say(f"matches the result of reading {counted(documents, 'document')} individually", "dim")
 
 
 @command
 def query(
-    pages: Annotated[int, typer.Option("--pages", help="Pages that watch the same list.", min=1, max=100_000)] = 1_000,
-    watches: Annotated[int, typer.Option("--watches", help="Pages that share one connection.", min=1, max=128)] = 1,
+    pages: Annotated[int, typer.Option("--pages", help="Number of pages that watch the list.", min=1, max=100_000)] = 1_000,
+    watches: Annotated[int, typer.Option("--watches", help="Number of pages per connection.", min=1, max=128)] = 1,
     nodes: Nodes = 3,
-    pause: Annotated[float, typer.Option("--pause", help="Seconds between two changes.", min=0.0)] = 0.4,
+    pause: Annotated[float, typer.Option("--pause", help="Interval between changes, in seconds.", min=0.0)] = 0.4,
     seconds: Seconds = 10.0,
-    repeat: Annotated[int, typer.Option("--repeat", help="Runs; medians are shown.", min=1)] = 3,
+    repeat: Annotated[int, typer.Option("--repeat", help="Number of runs; medians are shown.", min=1)] = 3,
     folder: InFolder = None,
 ) -> None:
-    """Measure how soon pages with a live list follow a change, and what that costs.
+    """Measure the update latency and CPU cost of a live query that many pages watch.
 
-    The list has 20 documents, and each change moves one to its top. In turn the same pages watch a single document. Then
-    batches of 500 writes are sent, while nobody watches the list and while somebody does.
+    The query returns a list of 20 documents, and each change moves one to the top. For comparison, the same pages also watch a
+    single document. Finally, batches of 500 writes are sent with and without a watcher on the list.
 
-    Exit codes: 0 measured. 1 a run failed.
+    Exit codes: 0 success. 1 a run failed.
 
     Example: moot bench query --pages 1000
     """
@@ -482,42 +490,44 @@ def query(
         shown.add(f"a {what}", *times)
     out.print(shown)
     say(f"{found['cpu_ratio']:8.2f} times the CPU time of a document")
-    say(f"{found['batch_cpu_ratio']:8.2f} times the CPU time of a batch of writes, if somebody watches the list")
+    say(f"{found['batch_cpu_ratio']:8.2f} times the CPU time for a batch of writes while the list is watched")
 
 
 @command
 def grow(
     documents: Annotated[
         int,
-        typer.Option("--documents", help="Documents at the end. The first steps have a hundredth and a tenth of them.", min=1),
+        typer.Option("--documents", help="Final number of documents. Earlier steps use 1% and 10% of it.", min=1),
     ] = 1_000_000,
-    shards: Annotated[int, typer.Option("--shards", help="Shards of documents.", min=1, max=SHARDS_MAX)] = 64,
+    shards: Annotated[int, typer.Option("--shards", help="Number of shards.", min=1, max=SHARDS_MAX)] = 64,
     active: Annotated[
-        int, typer.Option("--active", help="Documents that are written to after each step.", min=1, max=10_000)
+        int, typer.Option("--active", help="Number of documents to write to after each step.", min=1, max=10_000)
     ] = 1_000,
     seconds: Seconds = 5.0,
     create_seconds: Annotated[
         float,
         typer.Option(
-            "--create-seconds", help="The longest time to create documents. The last step has fewer if it is reached.", min=1
+            "--create-seconds",
+            help="Time limit for creating documents, in seconds. If it is reached, the last step has fewer documents.",
+            min=1,
         ),
     ] = 900.0,
     folder: InFolder = None,
 ) -> None:
-    """Measure how costs grow with the number of documents when only a few are in use.
+    """Measure how costs scale with the number of documents when only a few are active.
 
-    It measures memory, disk, the time to restart and to join, and the speed of the used documents, on three nodes. After each
-    step it writes to the same documents, kills a node (kill -9) and starts it again, and lets a new node join, get one replica
-    and leave. Shards are not split during the measurement.
+    The benchmark measures memory, disk usage, restart time, join time and write performance on three nodes. After each step it
+    writes to the same active documents, kills (kill -9) and restarts a node, and has a new node join, receive one replica and
+    leave. Shards are not split during the run.
 
-    Exit codes: 0 measured. 1 a run failed. 2 wrong command line, or the disk is too small.
+    Exit codes: 0 success. 1 a run failed. 2 invalid usage, or the disk is too small.
 
     Example: moot bench grow --documents 20000 --active 200
     """
     from chaos.bench.grow import bench_grow
 
     if active > documents:
-        why = f"--active {active} are more than --documents {documents}"
+        why = f"--active {active} exceeds --documents {documents}"
         raise WrongUsage(why, state="nothing was started")
     with progress("documents", documents) as created:
         found = measured(
@@ -539,7 +549,7 @@ _GROWTH_ROWS: Final = {
     "in_memory": ("documents in memory", 1, 0),
     "disk_bytes": ("disk of a node, MiB", 1 / (1 << 20), 0),
     "restart_s": ("kill -9 until it serves, s", 1, 1),
-    "current_s": ("  and has all it lacked, s", 1, 1),
+    "current_s": ("  and has caught up, s", 1, 1),
     "join_s": ("a new node joins and serves, s", 1, 1),
     "replica_s": ("  and has the replica of a shard, s", 1, 1),
     "created_per_s": ("documents created/s", 1, 0),
@@ -548,7 +558,7 @@ _GROWTH_ROWS: Final = {
     "p99_ms": ("  p99 ms", 1, 1),
     "cpu_us_per_message": ("  CPU us each, nodes and client", 1, 0),
 }
-"""Name of a figure in the result -> its label, the factor to its unit, the number of decimals."""
+"""For each metric in the result: its label, the factor that converts it to the label's unit, and the number of decimals."""
 
 
 def _show_grow(found: dict[str, Any]) -> None:
@@ -570,17 +580,15 @@ def _show_grow(found: dict[str, Any]) -> None:
 
 @command
 def links(
-    chain: Annotated[
-        int, typer.Option("--chain", help="Documents, each of which links to the one before.", min=2, max=100)
-    ] = 10,
+    chain: Annotated[int, typer.Option("--chain", help="Number of documents in the chain.", min=2, max=100)] = 10,
     seconds: Seconds = 5.0,
     folder: InFolder = None,
 ) -> Exit:
-    """Measure how soon a change passes through a chain of documents that link to each other, and what it costs.
+    """Measure the latency and cost of propagating a change through a chain of linked documents.
 
-    All of them are at one node first, and then at two nodes in turn. At the end the chain is closed to a ring.
+    The documents are first all on one node, then alternate between two nodes. Finally, the chain is closed into a ring.
 
-    Exit codes: 0 measured. 1 a run failed, or the ring did not fall silent.
+    Exit codes: 0 success. 1 a run failed, or the ring did not quiesce.
 
     Example: moot bench links --chain 10
     """
@@ -592,24 +600,24 @@ def links(
         row = found[name]
         shown.add(where, f"{row['writes']:,}", row["p50_ms"], row["p99_ms"], row["cpu_us_per_update"])
     out.print(shown)
-    then = "is silent then" if found["ring_silent"] else "does not fall silent"
+    then = "then quiesces" if found["ring_silent"] else "does not quiesce"
     say(f"in a ring one write causes {counted(found['ring_updates'], 'command')}, and it {then}")
     return Exit.DONE if found["ring_silent"] else Exit.NO
 
 
 @command
 def services(
-    levels: Annotated[str, typer.Option("--levels", help="Orders in flight, comma-separated.")] = "1,32",
+    levels: Annotated[str, typer.Option("--levels", help="Concurrency levels (orders in flight), comma-separated.")] = "1,32",
     seconds: Seconds = 5.0,
-    repeat: Annotated[int, typer.Option("--repeat", help="Runs of each kind, in turn; medians are shown.", min=1)] = 3,
+    repeat: Annotated[int, typer.Option("--repeat", help="Number of runs per variant; medians are shown.", min=1)] = 3,
     folder: InFolder = None,
 ) -> None:
-    """Measure three small services as documents of one process, as documents on three nodes, and as processes with gRPC.
+    """Compare three small services run as documents in one process, as documents on three nodes, and as gRPC processes.
 
-    Each request is an order, which takes something from the stock and then appears on the page of its customer. The documents
-    are those of cluster/examples/shop.py, wherever they run. fsync is on everywhere.
+    Each request is an order that decrements the stock and then appears on the customer's page. The documents are defined in
+    cluster/examples/shop.py. fsync is enabled in all variants.
 
-    Exit codes: 0 measured, and the stock lacks exactly what was ordered. 1 it does not, or a run failed. 2 wrong command line.
+    Exit codes: 0 the stock decreased by exactly what was ordered. 1 it did not, or a run failed. 2 invalid usage.
 
     Example: moot bench services --seconds 3
     """
@@ -634,31 +642,28 @@ def services(
 @command
 def crowd(
     users: Annotated[
-        int | None, typer.Option("--users", help="Users of one process. Default: 2000, or 5000 with --overload.", min=1)
+        int | None, typer.Option("--users", help="Number of users. Default: 2000, or 5000 with --overload.", min=1)
     ] = None,
     rounds: Annotated[
         int | None,
         typer.Option(
             "--rounds",
-            help="Messages that each of them sends, at least 2. Default: 5. With --overload: clusters to measure. Default: 1.",
+            help="Messages per user, at least 2 (default: 5). With --overload, the number of clusters to measure (default: 1).",
             min=1,
         ),
     ] = None,
-    overload: Annotated[
-        bool, typer.Option("--overload", help="Measure what is left of a cluster that is asked for more than it can do.")
-    ] = False,
+    overload: Annotated[bool, typer.Option("--overload", help="Measure the goodput of an overloaded cluster.")] = False,
     folder: InFolder = None,
 ) -> Exit:
-    """Measure what many users of one process cost.
+    """Measure the cost of serving many users from one client process.
 
-    They have a connection each, then a stream each of one client, and then one stream for all. All users send at the same
-    moment, again and again. An open connection is a file, so `ulimit -n` has to be higher than the number of users.
+    The users first have one connection each, then one stream each on a shared client, and then share one stream. In each round,
+    all users send simultaneously. `ulimit -n` must exceed the number of users.
 
-    With --overload they share one stream and send once. Then 200 users send messages that take 10 ms: first as many as the
-    cluster can do, then three times as many. A round takes about a minute.
+    With --overload, the users share one stream and send once. Then 200 users send messages that take 10 ms each, first at the
+    cluster's capacity and then at three times that rate. A round takes about a minute.
 
-    Exit codes: 0 measured, and each message was answered. 1 a run failed, some messages were not answered, or it is unknown
-    whether they have run.
+    Exit codes: 0 every message got a response. 1 a run failed, or some messages got no response or had an unknown outcome.
 
     Example: moot bench crowd --users 2000
     """
@@ -727,19 +732,19 @@ def _overload(users: int, rounds: int, folder: Path | None) -> Exit:
 
 @command
 def tally(
-    rate: Annotated[int, typer.Option("--rate", help="Additions a second, of all clients together.", min=1)] = 100_000,
-    clients: Annotated[int, typer.Option("--clients", help="Clients that add.", min=1, max=1_000)] = 6,
+    rate: Annotated[int, typer.Option("--rate", help="Total increments per second across all clients.", min=1)] = 100_000,
+    clients: Annotated[int, typer.Option("--clients", help="Number of clients.", min=1, max=1_000)] = 6,
     seconds: Seconds = 10.0,
     kill_gateway: Annotated[
-        bool, typer.Option("--kill-gateway", help="Kill (kill -9) the node of half of the clients meanwhile.")
+        bool, typer.Option("--kill-gateway", help="During the run, kill (kill -9) the node that serves half of the clients.")
     ] = False,
     folder: InFolder = None,
 ) -> None:
-    """Measure additions to one tally of one document.
+    """Measure the throughput of increments to a single tally.
 
-    At the end the tally must have exactly what was added.
+    At the end, the tally must equal the sum of all increments.
 
-    Exit codes: 0 measured, and the sum is right. 1 a run failed, or the sum is wrong.
+    Exit codes: 0 the sum is correct. 1 a run failed, or the sum is wrong.
 
     Example: moot bench tally --rate 100000 --kill-gateway
     """
@@ -755,15 +760,15 @@ def tally(
 @command
 def http(
     seconds: Seconds = 2.0,
-    levels: Annotated[str, typer.Option("--levels", help="Messages in flight, comma-separated.")] = "1,64",
-    repeat: Annotated[int, typer.Option("--repeat", help="Runs of each level; medians are shown.", min=1)] = 5,
+    levels: Annotated[str, typer.Option("--levels", help="Concurrency levels (messages in flight), comma-separated.")] = "1,64",
+    repeat: Annotated[int, typer.Option("--repeat", help="Number of runs per level; medians are shown.", min=1)] = 5,
     folder: InFolder = None,
 ) -> None:
-    """Measure what a message costs a node that comes as a POST, beside the same one by gRPC.
+    """Compare the CPU cost of a message sent as an HTTP POST with the same message sent over gRPC.
 
-    Each message in flight has a connection of its own, which stays open. h2load sends; its Debian package is nghttp2-client.
+    Each concurrent message uses its own persistent connection. The client is h2load (Debian package: nghttp2-client).
 
-    Exit codes: 0 measured. 1 a run failed. 2 wrong command line, or a program is missing.
+    Exit codes: 0 success. 1 a run failed. 2 invalid usage, or a program is missing.
 
     Example: moot bench http --levels 64
     """
@@ -781,12 +786,14 @@ def http(
 
 
 @command
-def views(commands: Annotated[int, typer.Option("--commands", help="Commands of each measurement.", min=10)] = 300) -> None:
-    """Measure the cost of one change in large documents and with many viewers.
+def views(
+    commands: Annotated[int, typer.Option("--commands", help="Number of commands per measurement.", min=10)] = 300,
+) -> None:
+    """Measure the cost of one change to a large document, or to a document with many viewers.
 
-    It compares them with small documents and few viewers, all in one process.
+    The baseline is a small document with few viewers. Everything runs in one process.
 
-    Exit codes: 0 measured.
+    Exit codes: 0 success.
 
     Example: moot bench views --json
     """
@@ -815,16 +822,16 @@ def views(commands: Annotated[int, typer.Option("--commands", help="Commands of 
 @command
 def steps(
     budget: Annotated[
-        int, typer.Option("--steps", help="Steps to run of each operation. Times are scaled to a million.", min=10_000)
+        int, typer.Option("--steps", help="Number of steps per operation. Times are scaled to one million steps.", min=10_000)
     ] = 1_000_000,
     only: Annotated[str, typer.Option("--only", help="Measure only the operations that contain this text.")] = "",
 ) -> None:
-    """Measure how long a handler that never ends holds its node, for each kind of operation.
+    """Measure how long a non-terminating handler blocks its node, for each kind of operation.
 
-    Each handler repeats one operation until the default budget is used up. Times are CPU time of one process, with the
+    Each handler repeats one operation until it exhausts the default step budget. Times are process CPU time and include the
     rollback.
 
-    Exit codes: 0 measured. 2 no operation contains the text.
+    Exit codes: 0 success. 2 no operation contains the text.
 
     Example: moot bench steps --only self.rows
     """
@@ -841,13 +848,13 @@ def steps(
 
 
 @command
-def wasm(commands: Annotated[int, typer.Option("--commands", help="Commands to each counter.", min=10)] = 300) -> None:
-    """Measure the counter of moot new in each language: in Python, and compiled to WebAssembly.
+def wasm(commands: Annotated[int, typer.Option("--commands", help="Number of commands per counter.", min=10)] = 300) -> None:
+    """Measure the counter template of `moot new` in Python and in each language that compiles to WebAssembly.
 
-    Also a command that calculates. Times are CPU time of one process, in which the languages take turns. TypeScript,
-    JavaScript and Python in WebAssembly need their compilers: others come with their module.
+    A compute-heavy command is also measured. The languages run in turn in one process, and times are CPU time. TypeScript,
+    JavaScript and Python in WebAssembly need their compilers; the other languages ship with a prebuilt module.
 
-    Exit codes: 0 measured. 1 a compiler failed. 4 the package wasmtime is missing.
+    Exit codes: 0 success. 1 a compiler failed. 4 the package wasmtime is missing.
 
     Example: moot bench wasm
     """
@@ -863,7 +870,7 @@ def wasm(commands: Annotated[int, typer.Option("--commands", help="Commands to e
         shown.add(lang, *cells)
     out.print(shown)
     for lang, install in found["missing"].items():
-        say(f"{lang} has no compiler here: {install}", "dim")
+        say(f"no compiler for {lang} is installed: {install}", "dim")
 
 
 _WASM_COLUMNS: Final = {
@@ -875,4 +882,4 @@ _WASM_COLUMNS: Final = {
     "steps": 1,
     "work_us": 1,
 }
-"""Name of a figure in the result -> what it is divided by."""
+"""The divisor that converts each metric in the result to its display unit."""

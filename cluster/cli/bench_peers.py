@@ -1,4 +1,4 @@
-"""`moot bench peers`: compares Moot with systems that people choose between. The benchmark is in chaos/bench/peers/."""
+"""`moot bench peers`: compares Moot with alternative systems. The benchmark is in chaos/bench/peers/."""
 
 from __future__ import annotations
 
@@ -15,34 +15,36 @@ from cluster.overview.words import counted
 
 @command
 def peers(
-    ways: Annotated[str, typer.Option("--ways", help="Systems and how they are called, comma-separated. Default: all.")] = "",
+    ways: Annotated[str, typer.Option("--ways", help="Systems and transports to measure, comma-separated. Default: all.")] = "",
     levels: Annotated[
         str,
-        typer.Option("--levels", help="Requests in flight, comma-separated. clicks: one, with a pause of 40 ms after each."),
+        typer.Option(
+            "--levels", help="Concurrency levels, comma-separated. clicks means one request at a time with a 40 ms pause."
+        ),
     ] = "1,clicks,64,256",
-    rounds: Annotated[int, typer.Option("--rounds", help="How often each is measured, in turn.", min=1)] = 10,
-    seconds: Annotated[float, typer.Option("--seconds", help="Length of each measurement.", min=0.2)] = 1.5,
+    rounds: Annotated[int, typer.Option("--rounds", help="Number of rounds; each measures every system once.", min=1)] = 10,
+    seconds: Annotated[float, typer.Option("--seconds", help="Duration of each measurement, in seconds.", min=0.2)] = 1.5,
     programs: Annotated[
         Path | None,
         typer.Option(
             "--programs",
-            help="Folder for the programs of the peers. Default: moot/peers in your cache folder.",
+            help="Installation directory for the other systems. Default: moot/peers in your cache directory.",
             file_okay=False,
         ),
     ] = None,
     folder: InFolder = None,
     as_json: AsJson = False,
-    as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a short table in Markdown.")] = False,
+    as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a short Markdown table.")] = False,
 ) -> Exit:
-    """Compare Moot with workerd (Durable Objects), Restate, etcd, Redis and NATS, on this machine.
+    """Compare Moot with workerd (Durable Objects), Restate, etcd, Redis and NATS on this machine.
 
-    `add` raises one counter, and each answer must be its next value. `order` takes something from a stock and shows it on the
-    page of a customer, where a system has objects that can do so. A system that is not measured stays idle.
+    The `add` workload increments one counter, and each response must be the next value. The `order` workload decrements a stock
+    and shows the order on a customer's page, on systems whose objects support that. Systems are idle while another is measured.
 
-    What the machine lacks is installed into a folder, about 500 MB: by npm, micromamba and apt-get. If that fails, the table
-    says why. Moot and etcd are also called by the same gRPC client, whose own CPU time limits both with many in flight.
+    Missing programs (about 500 MB) are installed into a directory with npm, micromamba and apt-get. If that fails, the table
+    shows why. Moot and etcd are also called through the same gRPC client, whose CPU time limits both at high concurrency.
 
-    Exit codes: 0 measured. 1 nothing was, or a system failed, or its counter skipped or repeated a value. 2 wrong command line.
+    Exit codes: 0 success. 1 nothing was measured, a system failed, or its counter skipped or repeated a value. 2 invalid usage.
 
     Example: moot bench peers --ways moot3-grpc,etcd --levels 1 --rounds 3
     """
@@ -53,7 +55,7 @@ def peers(
 
     wanted = tuple(dict.fromkeys(ways.split(","))) if ways else WAYS
     if unknown := [way for way in wanted if way not in WAYS]:
-        raise WrongUsage(f"--ways knows {', '.join(WAYS)}, not {unknown[0]!r}", state="nothing was started")
+        raise WrongUsage(f"--ways must be among {', '.join(WAYS)}, not {unknown[0]!r}", state="nothing was started")
     try:
         parsed = [Level.parse(each) for each in dict.fromkeys(levels.split(","))]
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""`moot chaos sim`, `shrink`, `mutants`: tests clusters under faults, in a simulation that can be repeated.
+"""`moot chaos sim`, `shrink`, `mutants`: deterministic simulation testing of clusters under faults.
 
 The simulator is in chaos/sim/.
 """
@@ -22,28 +22,31 @@ if TYPE_CHECKING:
     from chaos.sim.run import Outcome
 
 
-Jobs = Annotated[int, typer.Option("--jobs", help="Processes to use.", min=1, max=256)]
+Jobs = Annotated[int, typer.Option("--jobs", help="Number of parallel processes.", min=1, max=256)]
 Disasters = Annotated[
-    bool, typer.Option("--disasters", help="Use the seeds with disasters, which a simulated operator repairs.")
+    bool, typer.Option("--disasters", help="Run the disaster suite, in which a simulated operator performs repairs.")
 ]
 Privacy = Annotated[
-    bool, typer.Option("--privacy", help="Use the seeds that run twice with other secrets, and compare what a viewer receives.")
+    bool,
+    typer.Option(
+        "--privacy", help="Run the privacy suite, which checks that a viewer's output does not depend on hidden values."
+    ),
 ]
 Episode = Annotated[
-    str, typer.Option("--episode", help="Use one scripted disaster, such as lost-code. Seeds vary its timing.", metavar="NAME")
+    str, typer.Option("--episode", help="Scripted disaster to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
 ]
 
 
 @command
 def sim(
-    test: Annotated[
-        str, typer.Argument(help="An author's chaos test, as FILE::CLASS. Without it, Moot itself is tested.")
-    ] = "",
-    seeds: Annotated[int, typer.Option("--seeds", help="How many seeds.", min=1)] = 50,
-    first: Annotated[int, typer.Option("--first", help="The first of them.", min=0)] = 1,
-    seed: Annotated[int | None, typer.Option("--seed", help="Run only this seed, and print all its events.")] = None,
-    only: Annotated[str, typer.Option("--only", help="With FILE::CLASS and --seed: only these parts of the run.")] = "",
-    debug: Annotated[bool, typer.Option("--pdb", help="With FILE::CLASS and --seed: debug the check that fails.")] = False,
+    test: Annotated[str, typer.Argument(help="Your own chaos test, as FILE::CLASS. Default: test Moot itself.")] = "",
+    seeds: Annotated[int, typer.Option("--seeds", help="Number of seeds.", min=1)] = 50,
+    first: Annotated[int, typer.Option("--first", help="First seed.", min=0)] = 1,
+    seed: Annotated[int | None, typer.Option("--seed", help="Single seed to run, with all its events printed.")] = None,
+    only: Annotated[str, typer.Option("--only", help="Parts of the run to keep. Requires FILE::CLASS and --seed.")] = "",
+    debug: Annotated[
+        bool, typer.Option("--pdb", help="Open the debugger at the failing check. Requires FILE::CLASS and --seed.")
+    ] = False,
     coverage: Annotated[
         bool, typer.Option("--coverage", help="Also list how often the seeds reached each rare event.")
     ] = False,
@@ -52,30 +55,30 @@ def sim(
     episode: Episode = "",
     privacy: Privacy = False,
 ) -> Exit:
-    """Simulate clusters under faults, and check their promises.
+    """Simulate clusters under faults, and check their invariants.
 
-    Each seed is one cluster in virtual time. The seed decides the limits, the work and the faults: network, disks, clocks and
-    processes fail for some seconds. After the faults every accepted operation must be answered, viewers must be up to date, and
-    replicas must be equal. The same seed on the same commit always gives the same run.
+    Each seed runs one cluster in virtual time. The seed determines the limits, the workload and the faults: networks, disks,
+    clocks and processes fail for a few seconds. After the faults end, every accepted operation must complete, viewers must be
+    up to date, and replicas must be identical. The same seed on the same commit always produces the same run.
 
-    With --disasters a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
-    simulated operator follows `moot status`, and no repair may lose more than it announces. --episode runs one short, scripted
-    disaster instead of random ones.
+    With --disasters, a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
+    simulated operator follows the advice of `moot status`, and no repair may lose more data than it announces. --episode runs
+    one short, scripted disaster instead of random ones.
 
-    With --privacy each seed runs twice with other hidden values, and a viewer must receive the same bytes. Together the seeds
-    must reach every scripted action in every circumstance, which takes at least five.
+    With --privacy, each seed runs twice with different hidden values, and a viewer must receive identical bytes. Together, the
+    seeds must cover every scripted action in every circumstance, which takes at least five seeds.
 
-    With FILE::CLASS the users and the checks are those of a chaos test of your own document. What fails is reduced to the few
-    faults and steps that it needs, and the command that repeats only these is printed.
+    With FILE::CLASS, the users and checks come from a chaos test of your own document. A failure is shrunk to the faults and
+    steps that it needs, and the command that reproduces it is printed.
 
-    Exit codes: 0 all checks passed. 1 a seed failed, and the command that repeats it is printed; or --privacy has missed a
+    Exit codes: 0 all checks passed. 1 a seed failed (the command to reproduce it is printed), or --privacy missed a
     circumstance. 2 no such test or episode.
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
     if test and (disasters or episode or privacy):
         option = "--episode" if episode else "--disasters" if disasters else "--privacy"
-        raise WrongUsage(f"{option} has its own workload and cannot run an author's test", next_step="leave one of them out")
+        raise WrongUsage(f"{option} has its own workload and cannot run an author's test", next_step="omit one of them")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
 
@@ -119,7 +122,7 @@ def _suite(episode: str, *, disasters: bool, privacy: bool) -> Suite:
     from chaos.sim.batch import DISASTERS, ORDINARY, PRIVACY, SCRIPTED
 
     if privacy and (disasters or episode):
-        raise WrongUsage("the seeds of --privacy have no disasters", next_step="leave one of the options out")
+        raise WrongUsage("--privacy cannot be combined with --disasters or --episode", next_step="omit one of the options")
     if not episode:
         return PRIVACY if privacy else DISASTERS if disasters else ORDINARY
     if episode not in SCRIPTED:
@@ -170,18 +173,19 @@ def _show_summary(found: dict[str, Any]) -> None:
 
 @command
 def shrink(
-    seed: Annotated[int, typer.Argument(help="A failing seed.", min=0)],
-    runs: Annotated[int, typer.Option("--runs", help="How many runs to use at most.", min=1)] = 400,
-    mutant: Annotated[str, typer.Option("--mutant", help="Add this known bug first; see moot chaos mutants.")] = "",
+    seed: Annotated[int, typer.Argument(help="Failing seed.", min=0)],
+    runs: Annotated[int, typer.Option("--runs", help="Maximum number of runs.", min=1)] = 400,
+    mutant: Annotated[str, typer.Option("--mutant", help="Mutant to apply first (see `moot chaos mutants`).")] = "",
     disasters: Disasters = False,
     episode: Episode = "",
     privacy: Privacy = False,
 ) -> None:
-    """Reduce a failing seed to the few faults and calls that it needs to fail.
+    """Shrink a failing seed to the faults and calls that are needed to reproduce the failure.
 
-    It removes faults, disasters, episodes and work, and shortens faults, as long as the seed fails in the same way.
+    The command removes faults, disasters, episodes and operations, and shortens faults, as long as the seed fails in the same
+    way.
 
-    Exit codes: 0 done, the reduced run is printed. 2 the seed does not fail, or no such mutant.
+    Exit codes: 0 the shrunk run was printed. 2 the seed does not fail, or no such mutant.
 
     Example: moot chaos shrink 42
     """
@@ -226,27 +230,29 @@ def shrink(
 
 @command
 def mutants(
-    only: Annotated[list[str] | None, typer.Option("--only", help="Only this bug. Repeat it for several.")] = None,
-    seeds_max: Annotated[int, typer.Option("--seeds-max", help="A bug counts as missed after this many seeds.", min=1)] = 300,
-    first: Annotated[int, typer.Option("--first", help="The first seed.", min=0)] = 1,
+    only: Annotated[list[str] | None, typer.Option("--only", help="Mutant to test. Can be repeated. Default: all.")] = None,
+    seeds_max: Annotated[
+        int, typer.Option("--seeds-max", help="Number of seeds after which a mutant counts as missed.", min=1)
+    ] = 300,
+    first: Annotated[int, typer.Option("--first", help="First seed.", min=0)] = 1,
     jobs: Jobs = 2,
     output: Annotated[
-        Path | None, typer.Option("--output", help="Write each result to this file at once, one JSON object for each line.")
+        Path | None, typer.Option("--output", help="File to which each result is written immediately, as one JSON line.")
     ] = None,
     resume: Annotated[
-        Path | None, typer.Option("--resume", help="Continue with a file of --output: test the bugs that it lacks.")
+        Path | None, typer.Option("--resume", help="Earlier --output file to resume; only the missing mutants are tested.")
     ] = None,
-    as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a table in Markdown.")] = False,
+    as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a Markdown table.")] = False,
 ) -> Exit:
-    """Check that the simulator finds known bugs.
+    """Check that the simulator detects known bugs (mutants).
 
-    It adds the bugs to the code, one at a time, and counts the seeds until the simulator finds each. A bug is found by a seed
-    that fails with it and passes without it. Seeds in which a bug cannot appear are skipped, for example seeds without leases
-    for a bug in leases. Each result is printed to stderr at once. --json prints a list: name, caught, seeds, seconds, and the
-    seed and checker that found it.
+    The command applies one mutant at a time and counts the seeds until the simulator catches it. A seed catches a mutant if it
+    fails with the mutant and passes without it. Seeds that cannot trigger a mutant are skipped, for example seeds without
+    leases for a lease bug. Each result is printed to stderr immediately. --json prints a list with name, caught, seeds,
+    seconds, and the seed and checker that caught the mutant.
 
-    Exit codes: 0 all were found. 1 one was missed, or a seed fails without any added bug. 2 no such mutant, or --resume names a
-    file of other seeds.
+    Exit codes: 0 all were caught. 1 one was missed, or a seed fails without a mutant. 2 no such mutant, or the --resume file
+    was written with different seeds.
 
     Example: moot chaos mutants --only replay_off_by_one; moot chaos mutants --output found.jsonl --jobs 4
     """
@@ -285,24 +291,24 @@ def mutants(
 
 
 def _results(output: Path | None, resume: Path | None, conditions: Conditions) -> tuple[Results | None, dict[str, Caught]]:
-    """The file for the results, if there is one, and the results that it has already."""
+    """Return the results file, if any, and the results that it already contains."""
     from chaos.mutants.results import Results
 
     if output is not None and resume is not None:
-        raise WrongUsage("--resume goes on writing its own file", next_step="leave --output away")
+        raise WrongUsage("--resume appends to the file it resumes from", next_step="omit --output")
     try:
         if resume is not None:
             results, found = Results.resume(resume, conditions)
             return results, {one.name: one for one in found}
         return (Results.begin(output, conditions) if output is not None else None), {}
     except (OSError, ValueError) as error:
-        raise WrongUsage(str(error), next_step="--output FILE begins a new one") from None
+        raise WrongUsage(str(error), next_step="start a new file with --output FILE") from None
 
 
 def _how_caught(one: Caught) -> str:
     if not one.caught:
         return f"missed by {counted(one.seeds, 'seed')}"
-    others = f" (other checkers complained in {', '.join(map(str, one.stumbled))})" if one.stumbled else ""
+    others = f" (other checkers failed in {', '.join(map(str, one.stumbled))})" if one.stumbled else ""
     return f"caught by {one.checker} after {counted(one.seeds, 'seed')}{others}, the last {one.seed}"
 
 
@@ -320,7 +326,7 @@ def _show_mutants(found: list[Caught], seconds: float) -> None:
     say(styled(f"\n{len(caught)} of {counted(len(found), 'planted bug')}", f"bold {style}") + f" caught in {seconds:.0f} s")
     if counts:
         slowest = max(caught, key=lambda one: one.seeds)
-        say(f"seeds until then: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
+        say(f"seeds needed: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
     sick = {(seed, MUTANTS[one.name].replay_command(seed)) for one in found for seed in one.sick}
     for seed, replay in sorted(sick):
-        say(styled(f"seed {seed} fails without any bug planted:", "red") + f" {replay}")
+        say(styled(f"seed {seed} fails without a mutant:", "red") + f" {replay}")

@@ -20,13 +20,13 @@ if TYPE_CHECKING:
     from cluster.chaos.declaration import Declaration
 
 SHOWN: Final = 3
-"""So many failures are reduced and shown, each of another check."""
+"""The maximum number of failures to shrink and show, each from a different check."""
 SHRINK_RUNS: Final = 80
 HASH_SEED: Final = "PYTHONHASHSEED"
 
 
 def run_test(place: str, seeds: range, jobs: int) -> Exit:
-    """Run seeds of a test, and show how they ended. Raises WrongUsage if there is no such test."""
+    """Run a test with the given seeds and print the outcomes. Raises WrongUsage if the test does not exist."""
     _fix_hashes()
     declaration = loaded(place)
     from chaos.authored.seeds import draw_test
@@ -54,8 +54,9 @@ def run_test(place: str, seeds: range, jobs: int) -> Exit:
 
 
 def tell_failure(outcome: Outcome, again: str) -> None:
-    """Tell at once that a seed has failed: the others take their time, and so does it to reduce this one. again: the command
-    that repeats it.
+    """Report a failed seed immediately, because the other seeds and shrinking are slow.
+
+    `again` is the command to reproduce it.
     """
     if wants_json():
         return
@@ -64,7 +65,7 @@ def tell_failure(outcome: Outcome, again: str) -> None:
 
 
 def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
-    """Run one seed with only some of its parts. debug: open the debugger where a check fails."""
+    """Run one seed, restricted to the parts in `only`. With `debug`, open the debugger at the failing check."""
     _fix_hashes()
     only_text()
     loaded(place)
@@ -96,14 +97,14 @@ def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
 
 
 def _fix_hashes() -> None:
-    """Start again with a fixed seed for the hashes of texts: a rule may go through a set, whose order depends on it."""
+    """Re-execute with a fixed string hash seed, because a rule may iterate over a set, whose order depends on that seed."""
     if os.environ.get(HASH_SEED, "random") == "random":
         os.environ[HASH_SEED] = "0"
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
 def loaded(place: str) -> Declaration:
-    """The test at `FILE::CLASS`. Raises WrongUsage if there is none, or if its document cannot be deployed."""
+    """Load the test at `FILE::CLASS`. Raises WrongUsage if it does not exist or its document cannot be deployed."""
     from chaos.authored.code import versions_of
     from chaos.authored.loading import NoSuchTest, load_test
 
@@ -116,14 +117,14 @@ def loaded(place: str) -> Declaration:
 
 
 def _show_shrunk(place: str, outcome: Outcome) -> None:
-    """Reduce a failing run to what it needs, and show that."""
+    """Shrink a failing run and print the result."""
     from chaos.authored import parts
     from chaos.authored.report import failure_text
     from chaos.authored.seeds import draw_test, failure_of
     from chaos.sim.shrink import Shrinker
 
     drawn = draw_test(place, outcome.seed)
-    err.print(f"seed {outcome.seed} runs again, with fewer and fewer faults and steps")
+    err.print(f"shrinking seed {outcome.seed}: rerunning it with fewer faults and steps")
     with progress("runs", SHRINK_RUNS) as advance:
         small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
     assert drawn.authored is not None
@@ -139,7 +140,11 @@ def _show_shrunk(place: str, outcome: Outcome) -> None:
 
 
 def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int], labels: Set[str]) -> None:
-    """Which messages took effect and which were refused. ended: how often a message had an outcome. labels: reached ones."""
+    """Print which messages succeeded and which were refused.
+
+    ended: the count for each pair of channel and outcome.
+    labels: the labels that were reached.
+    """
     from chaos.authored.reach import Reached
     from cluster.chaos.actor import DONE, UNKNOWN
 

@@ -16,34 +16,37 @@ STORIES = "3-5-3, dead-node, zone-loss, rolling-restart, unwell, stolen-node, ki
 
 @command
 def days(
-    story: Annotated[
-        list[str] | None, typer.Option("--story", help=f"Only this story: {STORIES}. Repeat it for several.")
-    ] = None,
-    seeds: Annotated[int, typer.Option("--seeds", help="How many seeds for each story.", min=1)] = 5,
-    first: Annotated[int, typer.Option("--first", help="The first seed.", min=0)] = 1,
+    story: Annotated[list[str] | None, typer.Option("--story", help=f"Scenario to run: {STORIES}. Can be repeated.")] = None,
+    seeds: Annotated[int, typer.Option("--seeds", help="Number of seeds per scenario.", min=1)] = 5,
+    first: Annotated[int, typer.Option("--first", help="First seed.", min=0)] = 1,
     live: Annotated[
-        bool, typer.Option("--live", help="Use real processes on this machine: each story once, without seeds.")
+        bool, typer.Option("--live", help="Run each scenario once on real local processes, without seeds.")
     ] = False,
     minutes: Annotated[
         float,
         typer.Option(
-            "--minutes", help="With --live: run the stories in turn in one cluster, for so long.", min=0, show_default=False
+            "--minutes",
+            help="Duration of a soak test that cycles through the scenarios on one cluster. Requires --live.",
+            min=0,
+            show_default=False,
         ),
     ] = 0,
-    viewers: Annotated[int, typer.Option("--viewers", help="With --minutes: how many watch a document.", min=1)] = 1000,
+    viewers: Annotated[int, typer.Option("--viewers", help="Number of viewers in the soak test.", min=1)] = 1000,
     jobs: Jobs = 2,
 ) -> Exit:
-    """Check that writes continue while a cluster changes.
+    """Check that writes stay available during routine cluster operations.
 
-    In each story the cluster grows and shrinks, loses a node or a zone, or is restarted node by node, while clients write. No
-    write may be lost, duplicated or reordered. Each seed is simulated twice: only the story, and the story with all other
-    faults of the simulator. It prints how long no write was acknowledged, and in what share of windows of 100 ms some were.
-    --live runs the stories with real nodes, which takes a minute or two.
+    In each scenario (--story), the cluster grows and shrinks, loses a node or a zone, or undergoes a rolling restart while
+    clients write. No write may be lost, duplicated or reordered. Each seed is simulated twice: with the scenario alone, and
+    with all other simulator faults added. The command prints how long writes were unavailable, and the fraction of 100 ms
+    windows with an acknowledged write.
 
-    With --minutes, a thousand viewers follow too, and sessions come and go. No write and no viewer may wait for more than a
-    second unless a fault explains it. Nodes that run for 20 minutes or longer may not use more and more memory or open files.
+    --live runs the scenarios on real nodes, which takes a minute or two.
 
-    Exit codes: 0 all checks passed. 1 one failed; the command that repeats it is printed.
+    --minutes runs a soak test, which adds a thousand viewers and session churn. No write or viewer may stall for more than a
+    second unless a fault explains it. Nodes that run for at least 20 minutes must not leak memory or file descriptors.
+
+    Exit codes: 0 all checks passed. 1 a check failed (the command to reproduce it is printed).
 
     Example: moot chaos days --seeds 10; moot chaos days --story zone-loss --live
     """
@@ -60,10 +63,10 @@ def days(
     )
     simulated = next((each for each in chosen if live and each in SIMULATED_ONLY), None)
     if simulated is not None:
-        raise WrongUsage(f"{simulated.value} {SIMULATED_ONLY[simulated]}", next_step="leave --live out")
+        raise WrongUsage(f"{simulated.value} {SIMULATED_ONLY[simulated]}", next_step="omit --live")
     if minutes:
         if not live:
-            raise WrongUsage("--minutes needs real nodes", next_step="add --live")
+            raise WrongUsage("--minutes requires real nodes", next_step="add --live")
         return _soak(chosen, minutes, viewers)
     rows = _live(chosen) if live else _simulated(chosen, range(first, first + seeds), jobs)
     if_json({"live": live, "stories": rows})
@@ -104,7 +107,7 @@ def _soak(chosen: list[Any], minutes: float, viewers: int) -> Exit:
 def _show_soak(report: dict[str, Any]) -> None:
     pauses = table("waited", ">after", ">for", "because of")
     for pause in report["pauses"]:
-        cause = pause["explained_by"] or styled("nothing that is known", "red")
+        cause = pause["explained_by"] or styled("no known fault", "red")
         pauses.add(pause["who"], f"{pause['at_s']:,.0f} s", f"{pause['lasted_s']:.1f} s", cause)
     out.print(pauses)
     nodes = table("node", ">ran for", ">memory", ">open files", "")
@@ -125,13 +128,13 @@ def _show_soak(report: dict[str, Any]) -> None:
 
 
 def _show(rows: list[dict[str, Any]]) -> None:
-    shown = table("story", ">runs", ">alone", ">beside faults", "")
+    shown = table("story", ">runs", ">alone", ">with faults", "")
     for row in rows:
         failed = len(row["failures"])
         verdict = styled(f"{failed} failed", "red") if failed else styled("nothing lost", "green")
         shown.add(row["story"], row["runs"], _cell(row["alone"]), _cell(row["beside_faults"]), verdict)
     out.print(shown)
-    say("no write acknowledged for: median, at worst; share of 100 ms windows in which one was", "dim")
+    say("write unavailability: median, maximum; fraction of 100 ms windows with an acknowledged write", "dim")
     for row in rows:
         say(f"{row['story']}: {row['what']}", "dim")
         for failure in row["failures"]:

@@ -1,4 +1,4 @@
-"""`moot chaos disks`: checks that full disks stop writes alone."""
+"""`moot chaos disks`: checks that a full disk stops only writes."""
 
 from __future__ import annotations
 
@@ -15,16 +15,18 @@ MIB = 1 << 20
 
 @command
 def disks(
-    minutes: Annotated[float, typer.Option("--minutes", help="For how long, at least one round.", min=0)] = 1,
-    mib: Annotated[int, typer.Option("--mib", help="The size of each disk in MiB.", min=100)] = 200,
+    minutes: Annotated[
+        float, typer.Option("--minutes", help="Duration in minutes. At least one round always runs.", min=0)
+    ] = 1,
+    mib: Annotated[int, typer.Option("--mib", help="Size of each disk, in MiB.", min=100)] = 200,
 ) -> Exit:
-    """Fill the disks of three nodes, again and again.
+    """Repeatedly fill the disks of three nodes, and check that they recover.
 
-    Each node gets a small disk in memory. Clients fill the disks at full speed, and another program fills them to the last
-    byte: one disk after the other, and all at once. Reads may pause for 5 s at most, nothing that was acknowledged may be
-    lost, and all nodes must take writes again by themselves. It needs the right to mount a disk.
+    Each node gets a small in-memory disk. Clients write at full speed, and another program fills the disks to the last byte,
+    first one at a time and then simultaneously. Reads may stall for at most 5 s, no acknowledged write may be lost, and all
+    nodes must resume writes automatically. Requires permission to mount file systems.
 
-    Exit codes: 0 all of it held. 1 something did not. 6 this user may not mount disks; nothing was started.
+    Exit codes: 0 all checks passed. 1 a check failed. 6 this user cannot mount file systems; nothing was started.
 
     Example: moot chaos disks --minutes 10
     """
@@ -38,7 +40,7 @@ def disks(
 
 
 def _show(report: dict[str, Any]) -> None:
-    shown = table("writes were taken", ">times", ">median", ">at worst")
+    shown = table("writes resumed", ">times", ">median", ">at worst")
     for what, found in report["writes_after_room_s"].items():
         shown.add(what, found["times"], f"{found['median']:.1f} s", f"{found['max']:.1f} s")
     out.print(shown)

@@ -19,23 +19,26 @@ from cluster.overview.words import counted
 def drill(
     disasters: Annotated[
         list[str] | None,
-        typer.Argument(help="halt, archive, majority or everything. Default: all of them.", metavar="[DISASTER]..."),
+        typer.Argument(
+            help="Disasters to rehearse: halt, archive, majority or everything. Default: all.", metavar="[DISASTER]..."
+        ),
     ] = None,
-    manual: Annotated[bool, typer.Option("--manual", help="Type the repairs yourself, in another terminal.")] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait for a repair.", min=1)] = 300,
+    manual: Annotated[bool, typer.Option("--manual", help="Run the repair commands yourself in another terminal.")] = False,
+    timeout: Annotated[float, typer.Option("--timeout", help="Time to wait for each repair, in seconds.", min=1)] = 300,
 ) -> Exit:
-    """Rehearse disasters and their repair on a throwaway cluster.
+    """Rehearse disaster recovery on a throwaway cluster.
 
-    It starts three nodes with an archive in a temporary folder, and writes to every shard. For each disaster it shows `moot
-    status` and runs the repair. Then every shard must accept commands, and acknowledged commands may be missing only as
-    announced, in a higher epoch. It touches no other cluster. The disasters come in this order:
+    The drill starts three nodes with an archive in a temporary directory, and writes to every shard. For each disaster, it
+    shows `moot status` and runs the repair. Afterwards, every shard must accept commands, and acknowledged commands may be
+    missing only if the repair announced it and the epoch increased. No other cluster is affected. The disasters run in this
+    order:
 
     - halt: a command crashes every node that applies it.
     - archive: the archive is emptied.
     - majority: two of the three nodes are lost with their disks.
     - everything: all nodes are lost with their disks.
 
-    Exit codes: 0 every repair was verified. 1 a repair failed, or did not happen in time. 2 the command line is wrong.
+    Exit codes: 0 every repair was verified. 1 a repair failed or timed out. 2 invalid usage.
 
     Example: moot chaos drill majority --manual
     """

@@ -11,14 +11,14 @@ from cluster.command_errors import Exit, WrongUsage
 
 _ROWS = (
     ("join", "join_s_max", "s"),
-    ("death known, median", "detection_p50_s", "s"),
-    ("death known, p99", "detection_p99_s", "s"),
-    ("death known, worst", "detection_max_s", "s"),
-    ("from the first to the last who knows", "agreement_s_max", "s"),
+    ("failure detection, median", "detection_p50_s", "s"),
+    ("failure detection, p99", "detection_p99_s", "s"),
+    ("failure detection, worst", "detection_max_s", "s"),
+    ("from first to last detection", "agreement_s_max", "s"),
     ("false deaths", "false_deaths", ""),
-    ("after a partition everybody sees everybody", "heal_s_max", "s"),
-    ("sent in calm, by each node", "calm_bytes_mean", "B/s"),
-    ("sent in the busiest second by the busiest node", "peak_bytes", "B/s"),
+    ("convergence after a partition", "heal_s_max", "s"),
+    ("idle traffic per node", "calm_bytes_mean", "B/s"),
+    ("peak traffic of the busiest node", "peak_bytes", "B/s"),
     ("suspicions", "suspicions", ""),
     ("until refuted, mean", "refute_ms_mean", "ms"),
     ("a step, median", "step_us_p50", "us"),
@@ -26,10 +26,10 @@ _ROWS = (
 )
 _CROWD_ROWS = (
     ("join", "join_s", "s"),
-    ("ten deaths known, median", "detection_p50_s", "s"),
-    ("ten deaths known, all", "detection_s", "s"),
+    ("detection of ten failures, median", "detection_p50_s", "s"),
+    ("detection of ten failures, all", "detection_s", "s"),
     ("false deaths", "false_deaths", ""),
-    ("sent in calm", "calm_bytes", "B/s"),
+    ("idle traffic", "calm_bytes", "B/s"),
     ("state for each member", "bytes_per_member", "B"),
     ("a step, median", "step_us_p50", "us"),
     ("a step, p99", "step_us_p99", "us"),
@@ -48,36 +48,34 @@ _TARGETS = {
 def gossip(
     nodes: Annotated[int, typer.Option("--nodes", help="Number of nodes. Each runs the real protocol.", min=2, max=1000)] = 3,
     seconds: Annotated[
-        float, typer.Option("--seconds", help="Virtual seconds without and with faults together.", min=1)
+        float, typer.Option("--seconds", help="Total virtual time with and without faults, in seconds.", min=1)
     ] = 60.0,
-    loss: Annotated[float, typer.Option("--loss", help="Share of datagrams that are lost.", min=0, max=0.9)] = 0.0,
+    loss: Annotated[float, typer.Option("--loss", help="Fraction of datagrams that are dropped.", min=0, max=0.9)] = 0.0,
     duplication: Annotated[
-        float, typer.Option("--duplication", help="Share of datagrams that arrive twice.", min=0, max=0.9)
+        float, typer.Option("--duplication", help="Fraction of datagrams that are duplicated.", min=0, max=0.9)
     ] = 0.0,
     reordering: Annotated[
-        float, typer.Option("--reordering", help="Share of datagrams that are up to 100 ms late.", min=0, max=0.9)
+        float, typer.Option("--reordering", help="Fraction of datagrams that are delayed by up to 100 ms.", min=0, max=0.9)
     ] = 0.0,
-    skew: Annotated[
-        float, typer.Option("--skew", help="How much too fast or slow clocks run, as a share.", min=0, max=0.2)
-    ] = 0.0,
+    skew: Annotated[float, typer.Option("--skew", help="Clock rate error, as a fraction.", min=0, max=0.2)] = 0.0,
     zones: Annotated[int, typer.Option("--zones", help="Number of zones.", min=1, max=100)] = 1,
-    join: Annotated[bool, typer.Option("--join", help="Begin with nodes that know only three seed nodes.")] = False,
+    join: Annotated[bool, typer.Option("--join", help="Start with nodes that know only three seed nodes.")] = False,
     modelled: Annotated[
         int,
-        typer.Option("--modelled", help="Instead simulate one node, with this many peers that only answer.", min=0, max=16_000),
+        typer.Option("--modelled", help="Simulate a single real node with this many passive peers instead.", min=0, max=16_000),
     ] = 0,
-    seed: Annotated[int, typer.Option("--seed", help="The first seed.", min=0)] = 1,
-    seeds: Annotated[int, typer.Option("--seeds", help="How many runs.", min=1)] = 1,
+    seed: Annotated[int, typer.Option("--seed", help="First seed.", min=0)] = 1,
+    seeds: Annotated[int, typer.Option("--seeds", help="Number of runs.", min=1)] = 1,
 ) -> Exit:
-    """Simulate only gossip, and measure how soon nodes notice failures.
+    """Simulate the gossip protocol alone, and measure failure detection time.
 
-    Each run has four parts. First there are no faults. Then one node is stalled for two seconds while one node cannot send to
-    another. Then one node in a hundred crashes, all at once. Then, with up to 128 nodes, the network is partitioned into two
-    halves for a minute.
+    Each run has four phases. The first has no faults. In the second, one node stalls for two seconds while one link fails in
+    one direction. In the third, 1% of the nodes crash simultaneously. In the fourth, which runs only with up to 128 nodes, the
+    network is partitioned in half for a minute.
 
-    All nodes must learn about the crashed nodes. No living node may be declared dead before the partition. After the partition
-    all nodes must see each other again. The same seed always gives the same run. 100 nodes take about ten seconds, 1,000 nodes
-    a minute or two.
+    All nodes must detect the crashes, no live node may be declared dead before the partition, and all nodes must see each other
+    after it heals. The same seed always produces the same run. 100 nodes take about ten seconds, and 1,000 nodes a minute or
+    two.
 
     Exit codes: 0 all targets were met. 1 one was missed.
 
@@ -91,7 +89,7 @@ def gossip(
         _show(found, _CROWD_ROWS)
         return Exit.DONE if found["detection_s"] is not None and not found["false_deaths"] else Exit.NO
     if join and nodes > 500:
-        raise WrongUsage("--join takes at most 500 nodes", next_step="leave --join out")
+        raise WrongUsage("--join supports at most 500 nodes", next_step="omit --join")
     from chaos.gossip.run import Plan, simulate
 
     plan = Plan(nodes, seconds, loss, duplication, reordering, skew, zones, join, seed)
@@ -99,7 +97,7 @@ def gossip(
     if_json(found)
     _show(found, _ROWS)
     for failed in found["seeds_failed"]:
-        broken = styled(f"seed {failed} broke a promise:", "red")
+        broken = styled(f"seed {failed} violated an invariant:", "red")
         say(broken + f" the same command with --seed {failed} --seeds 1 replays it")
     return Exit.DONE if all(found["met"].values()) else Exit.NO
 

@@ -32,39 +32,39 @@ SEED_MAX: Final = 1_000_000
 
 @command
 def live(
-    test: Annotated[str, typer.Argument(help="The chaos test, as FILE::CLASS.")],
+    test: Annotated[str, typer.Argument(help="Chaos test, as FILE::CLASS.")],
     seconds: Annotated[
-        float | None, typer.Option("--seconds", help=f"How long the users act. Default: {SECONDS}.", min=1, max=86_400)
+        float | None,
+        typer.Option("--seconds", help=f"Duration of the workload, in seconds. Default: {SECONDS}.", min=1, max=86_400),
     ] = None,
     seed: Annotated[
-        int | None, typer.Option("--seed", help="What fails, and when. Default: a new one, which is printed.", min=0)
+        int | None, typer.Option("--seed", help="Seed of the fault schedule. Default: a random seed, which is printed.", min=0)
     ] = None,
-    schedule: Annotated[Path | None, typer.Option("--schedule", help="A file that says what fails, and when.")] = None,
+    schedule: Annotated[Path | None, typer.Option("--schedule", help="Fault schedule file to use instead of a seed.")] = None,
     write: Annotated[
-        Path | None, typer.Option("--write", help="Only write the schedule of the seed to this file, to change it.")
+        Path | None, typer.Option("--write", help="Write the seed's fault schedule to this file for editing, and exit.")
     ] = None,
     context: Annotated[
         str,
         typer.Option(
             "--context",
-            help="A staging cluster that runs: a saved context or a context file. Only what its operators allow fails there.",
+            help="Running staging cluster to test, as a saved context or context file. Only faults that its operators"
+            " allow are injected.",
             metavar="NAME",
         ),
     ] = "",
-    report: Annotated[
-        Path | None, typer.Option("--report", help="Write what happened to this file, a page for browsers.")
-    ] = None,
+    report: Annotated[Path | None, typer.Option("--report", help="File to write an HTML report to.")] = None,
 ) -> Exit:
     """Run a chaos test of your own document against real processes.
 
-    It starts three nodes on this machine. The users of the test are clients. Meanwhile nodes are killed and paused, and the
-    network between them is cut, slow or loses packets. Then the log of the document runs again in this process, and every state
-    is checked. Nothing is left when the command ends.
+    The command starts three local nodes and connects the test's users as clients. During the run, nodes are killed and paused,
+    and the network between them is partitioned, delayed or lossy. Afterwards, the document's history is replayed in this
+    process and every state is checked. All processes and data are removed on exit.
 
-    A seed repeats what fails and when, but not what happens then.
+    A seed reproduces the fault schedule, but not the exact execution.
 
-    Exit codes: 0 all checks passed. 1 one failed. 2 there is no such test, or the schedule is wrong. 4 the operators of a
-    staging cluster do not allow this.
+    Exit codes: 0 all checks passed. 1 a check failed. 2 no such test, or invalid schedule. 4 the staging cluster does not allow
+    these faults.
 
     Example: moot chaos live test_cards.py::Table; moot chaos live test_cards.py::Table --seconds 10 --seed 7 --report run.html
     """
@@ -73,12 +73,10 @@ def live(
 
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     if schedule is not None and (seconds is not None or write is not None):
-        raise WrongUsage("the schedule says how long the run is", next_step="leave out --seconds and --write")
+        raise WrongUsage("--schedule cannot be combined with --seconds or --write", next_step="omit --seconds and --write")
     context = context or chosen().context
     if context and declaration.later:
-        raise WrongUsage(
-            "a test with later versions of its document needs a cluster of its own", next_step="leave out --context"
-        )
+        raise WrongUsage("a test that upgrades its document requires its own cluster", next_step="omit --context")
     there = way_to(Target(context=context)) if context else None
     if schedule is not None:
         planned = _read(schedule, _nodes_of(there) if there is not None else ())
@@ -93,7 +91,7 @@ def live(
         say(f"{counted(len(planned.faults), 'fault')} written to {write}", hint=use)
         return Exit.DONE
     if report is not None and not report.absolute().parent.is_dir():
-        raise WrongUsage(f"cannot write {report}: there is no such folder", state="nothing was started")
+        raise WrongUsage(f"cannot write {report}: no such directory", state="nothing was started")
     record = _run(test, declaration, planned, seed, context, there)
     if report is not None:
         from chaos.authored.live.report import page
@@ -112,12 +110,12 @@ def live(
 
 
 def _command(test: str, *options: str, context: str) -> str:
-    """This command with other options, in the same cluster."""
+    """Return the command line that runs the test on the same cluster with the given options."""
     return shlex.join(["moot", "chaos", "live", test, *options, *(["--context", context] if context else [])])
 
 
 def _read(path: Path, nodes: Sequence[str]) -> Schedule:
-    """The schedule in a file. nodes: of the cluster, if there is one already. Raises WrongUsage."""
+    """Read a schedule file. `nodes` are the nodes of the target cluster, if it already exists. Raises WrongUsage."""
     from chaos.authored.live.schedule import ScheduleInvalid, read
 
     try:
@@ -134,14 +132,14 @@ def _write(path: Path, text: str) -> None:
 
 
 def _nodes_of(there: NamedCluster) -> Sequence[str]:
-    """The names of its nodes. Raises ClusterError."""
+    """Return the node names of a running cluster. Raises ClusterError."""
     from chaos.authored.live.running_cluster import RunningCluster
 
     return run(RunningCluster.reach(there)).nodes
 
 
 def _draw_for(there: NamedCluster, seed: int, seconds: float) -> Schedule:
-    """What fails there, and when: only what all nodes allow. Raises InvalidRequest if that is nothing."""
+    """Generate a schedule with only the faults that all nodes allow. Raises InvalidRequest if they allow none."""
     from chaos.authored.live.running_cluster import RunningCluster
     from chaos.authored.live.schedule import draw
 
@@ -155,7 +153,7 @@ def _draw_for(there: NamedCluster, seed: int, seconds: float) -> Schedule:
 def _run(
     test: str, declaration: Declaration, schedule: Schedule, seed: int, context: str, there: NamedCluster | None
 ) -> LiveRecord:
-    """Run the test there, or in a cluster of its own. Raises CommandFailed and ClusterError."""
+    """Run the test on the cluster `there`, or on a new one if that is None. Raises CommandFailed and ClusterError."""
     from chaos.authored.live.guard import guarded
     from chaos.authored.live.run import run_live, run_there
     from chaos.checkers.violation import Violation

@@ -1,4 +1,4 @@
-"""`moot chaos privacy`: checks on generated classes that hidden values make no difference to a viewer. See chaos/privacy/."""
+"""`moot chaos privacy`: checks on generated classes that hidden values never affect a viewer. See chaos/privacy/."""
 
 from __future__ import annotations
 
@@ -16,24 +16,27 @@ from cluster.overview.words import counted
 
 @command
 def privacy(
-    seed: Annotated[int, typer.Option("--seed", help="Chooses the classes and the secrets.", min=0)] = 1,
-    quick: Annotated[bool, typer.Option("--quick", help="Give each class one episode, instead of all.")] = False,
-    case: Annotated[str, typer.Option("--case", help="Run only this case, as a failure names it, and print its class.")] = "",
+    seed: Annotated[int, typer.Option("--seed", help="Random seed for the classes and secrets.", min=0)] = 1,
+    quick: Annotated[bool, typer.Option("--quick", help="Run one episode per class instead of all.")] = False,
+    case: Annotated[
+        str, typer.Option("--case", help="Single case to run, as named in a failure report. Its class is printed.")
+    ] = "",
     typescript: Annotated[
         Path | None,
         typer.Option(
             "--typescript",
-            help="Check the class in TypeScript instead. It is built below this folder, which has moot-client installed.",
+            help="Check the TypeScript class instead, building it under this directory, which must have moot-client installed.",
             exists=True,
             file_okay=False,
         ),
     ] = None,
 ) -> Exit:
-    """Check that viewers cannot tell hidden values apart.
+    """Check that viewers cannot distinguish hidden values.
 
-    It generates classes with all pairs of place, rule, spelling and exit, and runs each through scripted episodes. Every
-    episode runs twice, with different hidden values, and a viewer must receive the same bytes. All episodes take about ten
-    minutes, --quick half a minute.
+    The command generates document classes that cover all pairs of four dimensions: where a secret is stored, the rule that
+    hides it, how the rule is written, and the path by which it could leak. It runs each class through scripted episodes. Every
+    episode runs twice with different hidden values, and a viewer must receive identical bytes. A full run takes about ten
+    minutes, and --quick half a minute.
 
     Exit codes: 0 no case failed. 1 one failed, or a pair was never reached. 2 no such case.
 

@@ -1,10 +1,10 @@
-"""Prints docs/authoring/python-client.md: everything that the Python client exports.
+"""Prints docs/authoring/python-client.md, the reference for everything that the Python client exports.
 
     python -m cluster.cli.client_page > docs/authoring/python-client.md
 
-The page is made of signatures and docstrings, so it has a new name of `cluster.client` without a change here. Methods that only
-other parts of the client call are left out: their docstrings begin with "For the". A test compares the file with what this
-module prints.
+The page is generated from signatures and docstrings, so new exports of `cluster.client` appear automatically. Methods whose
+docstrings begin with "For the" are internal to the client and are omitted. A test compares the file with the output of this
+module.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from cluster.documents.deploy.reference import described
 from cluster.errors import ClusterError
 
 _FIRST: Final = ("connect", "Client", "Document", "Answer", "PendingAnswer", "Watch", "Change", "Asks", "Ask", "TextEditor")
-"""The order for a reader. Other names follow in that of the alphabet."""
+"""The names that come first, in reading order. The rest follow alphabetically."""
 _MADE: Final = ("Blob", "Settings")
-"""Classes that applications make themselves. The client makes objects of the others."""
+"""Classes that applications instantiate. The client instantiates all others."""
 _INTERNAL: Final = ("additions", "begin_adding", "issue_checked")
 _SAME: Final = re.compile(r"See (\w+)\.(\w+)\.")
 _HEAD: Final = """\
@@ -39,7 +39,7 @@ an operation only where that is safe, and a message never runs twice.
 
 
 def page() -> str:
-    """docs/authoring/python-client.md, as Markdown."""
+    """Return docs/authoring/python-client.md as Markdown."""
     exported = {name: getattr(client, name) for name in client.__all__}
     first = [name for name in _FIRST if name in exported]
     lines = [_HEAD]
@@ -50,12 +50,12 @@ def page() -> str:
 
 
 def _is_with_errors(value: Any) -> bool:
-    """Whether docs/errors.md describes it. Of refusals it does not tell the attributes."""
+    """Whether the value is documented in docs/errors.md instead. That page omits the attributes of `Refusal`."""
     return inspect.isclass(value) and issubclass(value, ClusterError) and value is not client.Refusal
 
 
 def _called(name: str, value: Any) -> list[str]:
-    """How applications call a function, or a class that they make objects of."""
+    """Return the signature block of a function, or of a class that applications instantiate."""
     if not (inspect.isfunction(value) or name.islower() or name in _MADE):
         return []
     shown = inspect.signature(value)
@@ -70,7 +70,7 @@ def _table(name: str, value: Any) -> list[str]:
 
 
 def _members(name: str, value: type) -> Iterator[str]:
-    """A row for each public attribute and method of a class, also of its bases that have no section of their own."""
+    """Yield a row for each public attribute and method of a class, including those of bases without their own section."""
     receiver = re.findall("[A-Z][a-z]+", name.removesuffix("WithArguments") or name)[-1].lower() if name[0].isupper() else name
     own = [kind for kind in reversed(value.__mro__) if kind is value or _is_hidden(kind)]
     for kind in own:
@@ -92,7 +92,7 @@ def _is_hidden(kind: type) -> bool:
 
 
 def _attributes(kind: type) -> Iterator[tuple[str, str]]:
-    """Attributes that the constructor sets, and explains by a text below the assignment."""
+    """Yield the attributes that the constructor assigns and documents with a docstring."""
     for function in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(kind)))):
         if isinstance(function, ast.FunctionDef) and function.name == "__init__":
             for statement, below in zip(function.body, function.body[1:], strict=False):
@@ -102,7 +102,7 @@ def _attributes(kind: type) -> Iterator[tuple[str, str]]:
 
 
 def _first_paragraph(function: Callable[..., Any]) -> str:
-    """Of the docstring. If that is only "See Client.read.", then of that one."""
+    """Return the first paragraph of a docstring, following a reference such as "See Client.read." """
     text = " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())
     same = _SAME.fullmatch(text)
     return _first_paragraph(getattr(getattr(client, same[1]), same[2])) if same else text
@@ -115,20 +115,20 @@ def _awaited(function: Callable[..., Any]) -> str:
 
 
 class _Text(str):
-    """Text that a signature shows without quotes."""
+    """A string that appears without quotes when a signature is formatted."""
 
     def __repr__(self) -> str:
         return str(self)
 
 
 def _signature(signature: inspect.Signature, *, bound: bool = False) -> str:
-    """Parameters as a caller writes them. bound: without the first one."""
+    """Format the parameters as a caller writes them. With `bound`, omit the first one."""
     plain = _plain(signature)
     return str(plain.replace(parameters=list(plain.parameters.values())[bound:]))
 
 
 def _plain(signature: inspect.Signature) -> inspect.Signature:
-    """With types as they are written, and without the result if there is none."""
+    """Return the signature with annotations as written in the source, omitting a return type of None."""
     parameters = [
         each.replace(
             annotation=_Text(each.annotation) if isinstance(each.annotation, str) else each.annotation,

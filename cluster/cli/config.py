@@ -1,6 +1,6 @@
-"""`moot config`, and the settings of a node as flags of commands.
+"""`moot config show`, and the command-line flags for node settings.
 
-The flags are made from the settings themselves (cluster/config.py), so that help and configuration cannot disagree.
+The flags are generated from the settings in cluster/config.py, so the help cannot disagree with the configuration.
 """
 
 from __future__ import annotations
@@ -22,26 +22,26 @@ from cluster.errors import ConfigurationInvalid
 
 CONFIGURATION_VARIABLE: Final = "MOOT_CONFIG"
 ConfigurationFile = Annotated[
-    Path | None, typer.Option("--config", help="The node's moot.toml.", envvar=CONFIGURATION_VARIABLE, dir_okay=False)
+    Path | None, typer.Option("--config", help="Path of the node's moot.toml.", envvar=CONFIGURATION_VARIABLE, dir_okay=False)
 ]
 
 
 def with_settings(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command one option for each setting of a node.
+    """Add one option for each node setting to a command.
 
-    The command gets them in its last parameter, `flags`: value by name, None for an option that is not given.
+    The command receives the values by name in its last parameter, `flags`. An option that was not given is None.
     """
     signature = inspect.signature(function, eval_str=True)
     kept = [parameter for parameter in signature.parameters.values() if parameter.name != "flags"]
     options = []
     for setting in settings():
         if setting.name in signature.parameters:
-            continue  # the command has an option of its own for it
+            continue  # the command declares this option itself
         unit = f" ({setting.unit})" if setting.unit else ""
-        default = "" if setting.default in (None, "", (), {}) else f" Default {setting.default}."
+        default = "" if setting.default in (None, "", (), {}) else f" Default: {setting.default}."
         option = typer.Option(
             f"--{setting.name.replace('_', '-')}",
-            help=escape(f"{setting.why[:1].upper()}{setting.why[1:]}. Legal: {setting.legal}{unit}.{default}"),
+            help=escape(f"{setting.why[:1].upper()}{setting.why[1:]}. Allowed: {setting.legal}{unit}.{default}"),
             metavar=(setting.unit or "value").upper(),
             rich_help_panel="Settings: override moot.toml and MOOT_*",
         )
@@ -67,11 +67,11 @@ def show(
     *,
     flags: dict[str, Any],
 ) -> None:
-    """Show every setting of a node: its value, unit and legal values.
+    """Show every node setting with its value, unit and allowed values.
 
-    `moot node start` with the same arguments would run with these settings.
+    These are the settings that `moot node start` would use with the same arguments.
 
-    Exit codes: 0, or 2 when the configuration is wrong.
+    Exit codes: 0 success. 2 invalid configuration.
 
     Example: moot config show --config n1.toml --sources
     """
@@ -80,7 +80,7 @@ def show(
     for setting in settings():
         value = values.get(setting.name)
         if setting.name == "invitation" and value:
-            value = "set"  # it has a secret
+            value = "set"  # the invitation contains a secret
         row = {
             "name": setting.name,
             "value": _plain(value),
@@ -105,9 +105,9 @@ def show(
 
 
 def _resolve(config: ConfigurationFile, flags: dict[str, Any]) -> tuple[dict[str, object], dict[str, str]]:
-    """The value and the source of each setting.
+    """Return the value and the source of each setting.
 
-    `node_id` and `data_dir` have no default. A configuration that lacks them is shown without them.
+    `node_id` and `data_dir` have no default, and are omitted if the configuration does not set them.
     """
     absent: dict[str, str] = {}
     while True:

@@ -1,4 +1,4 @@
-"""`moot context`: clusters that you use, with the proof of who you are, under names."""
+"""`moot context`: manages named cluster connections and their credentials."""
 
 from __future__ import annotations
 
@@ -18,42 +18,44 @@ from cluster.command_errors import WrongUsage
 from cluster.errors import ConfigurationInvalid
 from cluster.overview.words import moment
 
-ContextName = Annotated[str, typer.Argument(help="The name of the context: letters, digits, - and _.", metavar="NAME")]
+ContextName = Annotated[str, typer.Argument(help="Context name: letters, digits, - and _.", metavar="NAME")]
 
 
 @command
 def add(
     name: ContextName,
     file: Annotated[
-        Path | None, typer.Option("--from", help="A context file, as moot token create --context FILE writes it.")
+        Path | None, typer.Option("--from", help="Context file written by `moot token create --context FILE`.")
     ] = None,
     addresses: Annotated[
-        list[str] | None, typer.Option("--address", help="A node's gateway, host:port; repeat it for several.")
+        list[str] | None, typer.Option("--address", help="Gateway address of a node, as host:port. Can be repeated.")
     ] = None,
     ca: Annotated[
-        Path | None, typer.Option("--ca", help="The cluster's certificate. Default: public authorities.", metavar="FILE")
+        Path | None, typer.Option("--ca", help="CA certificate of the cluster. Default: public CAs.", metavar="FILE")
     ] = None,
     token_command: Annotated[
         str,
         typer.Option(
-            "--token-command", help="A command that prints a token. It runs again when the token expires.", metavar="COMMAND"
+            "--token-command", help="Command that prints a token. It is run again when the token expires.", metavar="COMMAND"
         ),
     ] = "",
-    principal: Annotated[str, typer.Option("--as", help="For a plain cluster: who you are, agent@authority.")] = "",
+    principal: Annotated[str, typer.Option("--as", help="Principal to use in a plain cluster, as agent@authority.")] = "",
 ) -> None:
-    """Save a cluster under a name, or replace what has this name.
+    """Save a cluster connection under a name, replacing any context with that name.
 
-    Everything is in the file that you were sent: --from. Other options replace parts of it, or do without a file. What is saved
-    lies in ~/.config/moot, where only you can read it.
+    Usually you pass a context file from an operator with --from. The other options override parts of that file, or replace it
+    entirely. Contexts are stored in ~/.config/moot, readable only by you.
 
-    Exit codes: 0 saved. 2 the command line or the file is wrong.
+    Exit codes: 0 saved. 2 invalid usage or file.
 
     Example: moot context add prod --from alice.toml
     """
     saved = Contexts.of_user(os.environ)
     given = Context.load(file) if file is not None else None
     if given is None and not addresses:
-        raise WrongUsage("say where the cluster is", state="nothing was saved", next_step="--from FILE, or --address host:port")
+        raise WrongUsage(
+            "--from or --address is required", state="nothing was saved", next_step="--from FILE, or --address host:port"
+        )
     context = Context(
         tuple(addresses or ()) or (given.addresses if given else ()),
         certificate_of(ca) if ca is not None else given.ca if given else "",
@@ -62,36 +64,36 @@ def add(
         principal=principal or (given.principal if given and not token_command else ""),
     )
     if context.ca and not (context.token or context.token_command):
-        raise WrongUsage("a secure cluster wants a token", state="nothing was saved", next_step="--token-command COMMAND")
+        raise WrongUsage("a secure cluster requires a token", state="nothing was saved", next_step="--token-command COMMAND")
     saved.save(name, context)
     if_json(_row(name, context, saved.used))
     say(f"saved. Use it: moot --context {name} status, or always: moot context use {name}")
     if file is not None:
-        say(f"{file} is not needed any more, and whoever has it can act as you: delete it", "dim")
+        say(f"delete {file}: it is no longer needed, and anyone who has it can act as you", "dim")
 
 
 @command
 def use(name: ContextName) -> None:
-    """Use a context for all commands that name no cluster.
+    """Set the default context for commands that do not specify a cluster.
 
-    In a folder with a local cluster (.moot), commands go on to use that one.
+    In a directory with a local cluster (.moot), commands still use the local cluster.
 
-    Exit codes: 0 done. 2 there is no such context.
+    Exit codes: 0 success. 2 no such context.
 
     Example: moot context use prod
     """
     Contexts.of_user(os.environ).use(name)
     if_json({"used": name})
-    say(f"moot talks to {name} now")
+    say(f"the default context is now {name}")
     if DEFAULT_FOLDER.exists():
-        say(f"but not in this folder, which has a local cluster: here, add --context {name}", "yellow")
+        say(f"this directory has a local cluster, which takes precedence: here, add --context {name}", "yellow")
 
 
 @command
 def list_() -> None:
-    """List the saved contexts: where they lead, who you are there, and until when.
+    """List the saved contexts with their addresses, principal and token expiry.
 
-    Exit codes: 0.
+    Exit codes: 0 success.
 
     Example: moot context list
     """
@@ -104,7 +106,7 @@ def list_() -> None:
             rows.append({"name": name, "used": name == saved.used, "error": error.message})
     if_json({"contexts": rows})
     if not rows:
-        say("there are none: moot context add NAME --from FILE")
+        say("no contexts are saved; add one: moot context add NAME --from FILE")
         return
     shown = table("", "context", "who", "=valid until (UTC)", "gateways")
     for row in rows:
@@ -114,15 +116,15 @@ def list_() -> None:
             continue
         until_ms = row["expires_at_ms"]
         until = "" if until_ms is None else styled("expired", "red") if row["expired"] else moment(until_ms)
-        shown.add(used, row["name"], row["principal"] or "as the command says", until, " ".join(row["addresses"]))
+        shown.add(used, row["name"], row["principal"] or "from the token command", until, " ".join(row["addresses"]))
     out.print(shown)
 
 
 @command
 def remove(name: ContextName) -> None:
-    """Delete a saved context, with its token.
+    """Delete a saved context and its token.
 
-    Exit codes: 0 deleted. 2 there is no such context.
+    Exit codes: 0 deleted. 2 no such context.
 
     Example: moot context remove prod
     """
@@ -132,7 +134,7 @@ def remove(name: ContextName) -> None:
 
 
 def _row(name: str, context: Context, used: str) -> dict[str, Any]:
-    """A context without its token."""
+    """Describe a context for --json, omitting its token."""
     claims = claims_of(context.token)
     by_token = f"{claims.sub}@{claims.authority}" if claims.sub and claims.authority else None
     ends = claims.exp < float("inf")

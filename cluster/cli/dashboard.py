@@ -1,4 +1,4 @@
-"""`moot dashboard`: serves a page on this machine on which operators see a cluster. The server is in cluster/web/dashboard/."""
+"""`moot dashboard`: serves the operator dashboard on this machine. The server is in cluster/web/dashboard/."""
 
 from __future__ import annotations
 
@@ -31,16 +31,20 @@ def dashboard(
     port: Annotated[
         int | None, typer.Option("--port", help=f"Port on 127.0.0.1. Default: {PORT}, or a free one.", min=0, max=65535)
     ] = None,
-    read_only: Annotated[bool, typer.Option("--read-only", help="Offer no changes: for a screen that others see.")] = False,
-    inherited: Annotated[int, typer.Option("--socket", hidden=True, help="A listening socket that was inherited.")] = -1,
+    read_only: Annotated[
+        bool, typer.Option("--read-only", help="Disable all actions, for example on a shared screen.")
+    ] = False,
+    inherited: Annotated[
+        int, typer.Option("--socket", hidden=True, help="File descriptor of an inherited listening socket.")
+    ] = -1,
 ) -> None:
-    """Show a cluster in a browser: its problems, nodes, shards, rates and documents.
+    """Serve a web dashboard of a cluster's problems, nodes, shards, rates and documents.
 
-    It runs until Ctrl-C. Only this machine can open the page. Whoever opens it sees and changes what you may: an observer sees
-    no documents. For a secure cluster the address ends with a key, so do not pass that on. Each change is a command of moot,
-    which the page shows.
+    The dashboard runs until Ctrl-C and is reachable only from this machine. It acts with your permissions; for example, an
+    observer sees no documents. For a secure cluster, the URL contains an access key, so do not share it. Every action runs a
+    `moot` command, which the page shows.
 
-    Exit codes: 0 ended. 2 the port is taken, or there is no such cluster.
+    Exit codes: 0 normal exit. 2 the port is in use, or no such cluster.
 
     Example: moot dashboard --context prod
     """
@@ -57,7 +61,7 @@ def dashboard(
 
 
 def listening_at(port: int | None) -> socket.socket:
-    """A listening socket. port: None for the usual one, or a free one if that is taken. Raises CommandFailed."""
+    """Open a listening socket. If `port` is None, use the default port or else a free one. Raises CommandFailed."""
     try:
         return socket.create_server((HOST, PORT if port is None else port))
     except OSError as error:
@@ -67,18 +71,20 @@ def listening_at(port: int | None) -> socket.socket:
 
 
 def key_for(way: NamedCluster) -> str:
-    """What callers of the page have to show. In a plain cluster everybody on this machine may see everything anyway."""
+    """Generate the dashboard's access key. A plain cluster needs none, because every local user already has full access."""
     return secrets.token_urlsafe(16) if "token" in way.proof("") else ""
 
 
 def url_of(listening: socket.socket, key: str) -> str:
-    """The address of the page."""
+    """Return the URL of the dashboard."""
     return f"http://{HOST}:{listening.getsockname()[1]}/" + (f"#key={key}" if key else "")
 
 
 async def _serve(way: NamedCluster, listening: socket.socket, key: str, target: list[str] | None, *, tied: bool) -> None:
-    """target: the options that name the cluster; None if the page may change nothing. tied: end when stdin ends, that is, when
-    the process that started this one has ended.
+    """Serve the dashboard.
+
+    target: the options that select the cluster; None for a read-only dashboard.
+    tied: exit when stdin closes, which happens when the parent process exits.
     """
     from cluster.web.dashboard.actions import Actions
     from cluster.web.dashboard.server import DashboardServer

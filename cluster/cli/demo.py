@@ -30,30 +30,30 @@ LINES: Final = 10
 @command
 def demo(
     nodes: Annotated[
-        int, typer.Option("--nodes", help="Nodes of the cluster; with fewer than 3 no leader is killed.", min=1, max=7)
+        int, typer.Option("--nodes", help="Number of nodes. With fewer than 3, no leader is killed.", min=1, max=7)
     ] = 3,
-    trace: Annotated[
-        Path | None, typer.Option("--trace", help="Another recording of a text. Default: the one that comes with Moot.")
-    ] = None,
-    messages: Annotated[int, typer.Option("--messages", help="Only this many transactions; 0 for all.", min=0)] = 0,
+    trace: Annotated[Path | None, typer.Option("--trace", help="Editing trace to replay. Default: the bundled trace.")] = None,
+    messages: Annotated[
+        int, typer.Option("--messages", help="Maximum number of transactions to replay; 0 for all.", min=0)
+    ] = 0,
     seed: Annotated[
         int | None,
-        typer.Option("--seed", help="Seed of the random moments at which leaders are killed. It is printed at a failure."),
+        typer.Option("--seed", help="Random seed for the timing of leader kills. It is printed on failure."),
     ] = None,
 ) -> Exit:
-    """Start a cluster, kill leaders while a client writes, and check that nothing is lost.
+    """Start a cluster, kill leaders while a client writes, and verify that no write is lost.
 
-    The client types a recorded text into one document. Each transaction of the recording is one message; messages are sent in
-    order with hundreds in flight. A second client watches from the start and applies only patches. The leader of the document
-    is killed (SIGKILL) at a random moment in the first third and in the last third. At the end every node must have the same
-    record and the same history: each message once, in its place. Then all nodes are killed at once, started again, and checked
-    again. The demo works in a temporary directory and deletes it.
+    A client replays a recorded editing trace into one document. Each transaction of the trace is one message, and messages are
+    sent in order with hundreds in flight. A second client watches from the start and applies only patches. The document's
+    leader is killed (SIGKILL) at a random point in the first third and again in the last third. At the end, every node must
+    have the same checkpoint and history, with each message exactly once and in order. Then all nodes are killed simultaneously,
+    restarted and checked again. The demo uses a temporary directory and deletes it.
 
-    A recording of two authors (kind "concurrent") is typed by two clients at the same time, and the leader is killed once. Both
-    clients and all nodes must end with the same text, which has each character once.
+    A trace with two authors (kind "concurrent") is replayed by two concurrent clients, and the leader is killed once. Both
+    clients and all nodes must converge on the same text, with each character exactly once.
 
-    Exit codes: 0 nothing was lost, duplicated, reordered or different. 1 something was: the report says what. 2 the file is not
-    a recording.
+    Exit codes: 0 no write was lost, duplicated or reordered, and all replicas match. 1 a check failed. 2 the file is not a
+    valid trace.
 
     Example: moot demo; moot demo --trace sveltecomponent.json.gz --json
     """
@@ -93,7 +93,7 @@ def demo(
 
 
 def _recording(trace: Path | None) -> Recording | ConcurrentRecording:
-    """The recording to type. Raises NotARecording, or OSError."""
+    """Load the editing trace to replay. Raises NotARecording or OSError."""
     from chaos.demo.concurrent_recording import is_concurrent, load_concurrent
     from chaos.demo.recording import DEFAULT, load
 
@@ -103,7 +103,7 @@ def _recording(trace: Path | None) -> Recording | ConcurrentRecording:
 
 
 class Lines:
-    """Shows the progress as lines of text on stderr, for logs and programs."""
+    """A progress reporter that writes plain lines to stderr, for logs and scripts."""
 
     def __init__(self) -> None:
         self._began_s = time.monotonic()
@@ -131,11 +131,11 @@ class Lines:
 
 
 class _Bar(ProgressColumn):
-    """A progress bar with a mark where a leader was killed."""
+    """A progress bar that marks the points at which a leader was killed."""
 
     WIDTH_MAX = 44
     OTHER_COLUMNS = 61
-    """How much of a line the text beside the bar needs."""
+    """The width of the columns next to the bar."""
 
     def render(self, task: Task) -> Text:
         total = task.total or 1
@@ -150,7 +150,7 @@ class _Bar(ProgressColumn):
 
 
 class Picture:
-    """Shows the progress live on a terminal."""
+    """A progress reporter that draws a live progress bar on a terminal."""
 
     def __init__(self, total: int) -> None:
         self._kills: list[int] = []

@@ -1,4 +1,4 @@
-"""`moot dev`: serves a page on this machine on which an author tries a document type. The server is in cluster/web/."""
+"""`moot dev`: runs a local development server for a document type. The server is in cluster/web/."""
 
 from __future__ import annotations
 
@@ -26,25 +26,23 @@ PORT: Final = 7480
 
 @command
 def dev(
-    path: Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or a directory.", show_default=False)],
-    port: Annotated[
-        int, typer.Option("--port", help="Port of the page on 127.0.0.1; 0 for a free one.", min=0, max=65535)
-    ] = PORT,
-    check: Annotated[
-        bool, typer.Option("--check", help="Only check the code as a deployment would, and print what is wrong.")
-    ] = False,
+    path: Annotated[Path, typer.Argument(help="Python file, FILE.py:Class, or directory.", show_default=False)],
+    port: Annotated[int, typer.Option("--port", help="Port on 127.0.0.1; 0 for any free port.", min=0, max=65535)] = PORT,
+    check: Annotated[bool, typer.Option("--check", help="Validate the code as a deployment would, and exit.")] = False,
 ) -> Exit:
-    """Try a document type in a browser while you write it.
+    """Run a document type in a local development server with live reload.
 
-    The page shows a document as several principals see it, and its earlier states. Whenever you save the file, the documents
-    are upgraded in place; if that is not possible, the page and the terminal tell why. Every document class of the package, or
-    of the file and the modules that it imports, runs; choose one on the page. Only this machine can open the page. Its address
-    names the principals and the document: ?as=alice&as=ben&as=eve&key=lobby. The first form creates the document. What handlers
-    print is shown here. Functions with @worker in the folder answer what documents ask. Documents are in memory and are lost at
-    the end (Ctrl-C), or if the server has to restart because the code is stuck.
+    The page shows a document as several principals see it, along with its earlier states. When you save a file, the documents
+    are upgraded in place; if that fails, the page and the terminal show why. Every document class in the package, or in the
+    file and the modules that it imports, can be selected on the page.
 
-    Exit codes: 0 ended, or the code can be deployed (--check). 2 the file cannot be read, or the port is taken. 4 with --check:
-    the code is refused.
+    The page is reachable only from this machine. Its URL selects the principals and the document:
+    ?as=alice&as=ben&as=eve&key=lobby. The first form creates the document. Handler output appears in the terminal, and @worker
+    functions in the directory answer asks. Documents are kept in memory, and are lost on exit (Ctrl-C) or when stuck code
+    forces the server to restart.
+
+    Exit codes: 0 normal exit, or the code is valid (--check). 2 the file cannot be read, or the port is in use. 4 the code is
+    rejected (--check).
 
     Example: moot dev guestbook.py --port 7480
     """
@@ -111,7 +109,7 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
         if wants_json():
             print_line({name: code[name] for name in ("saves", "findings")})
         elif code["findings"]:
-            err.print(f"{code['findings']}\nnot deployed: the page goes on with what was there", style="red")
+            err.print(f"{code['findings']}\nnot deployed: the page keeps running the previous code", style="red")
         else:
             say(f"deployed {', '.join(schema['document'] for schema in code['spaces'].values())}, save {code['saves']}")
 

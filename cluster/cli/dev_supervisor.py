@@ -1,7 +1,7 @@
-"""Runs the server of `moot dev` as a child process, and restarts it after the author's code was stuck.
+"""Runs the `moot dev` server as a child process, and restarts it when the author's code gets stuck.
 
-Only the kernel can end a call into C that does not return (`cluster.node.guard`), so another process has to outlive the server.
-The two share a socket: the server sends its port over it, and stops when it closes.
+Only the kernel can stop a C call that never returns (see `cluster.node.guard`), so another process must outlive the server. The
+two processes share a socket: the server reports its port over it, and stops when it closes.
 """
 
 from __future__ import annotations
@@ -21,12 +21,16 @@ from cluster.node.guard import STUCK_SIGNAL
 from cluster.node.poison import STACK_BYTES_MAX, authors_line
 
 VARIABLE: Final = "_MOOT_DEV_SERVER"
-"""Set for the server: the descriptors of the socket and of the stack file, and the port."""
+"""The environment variable that passes the socket descriptor, the stack file descriptor and the port to the server."""
 STOP_TIMEOUT_S: Final = 10.0
 
 
 class Supervisor:
-    """The parent process, as the server sees it. stack_file: a descriptor for the guard. port: the port to listen on."""
+    """The development server's handle on the parent process that supervises it.
+
+    stack_file: the file descriptor to which the guard writes a stack trace.
+    port: the port to listen on.
+    """
 
     def __init__(self, link: int, stack_file: int, port: int) -> None:
         self._link = socket.socket(fileno=link)
@@ -36,12 +40,12 @@ class Supervisor:
 
     @classmethod
     def inherited(cls) -> Supervisor | None:
-        """The supervisor of this process; None unless it is the server."""
+        """Return the supervisor of this process, or None if this process is not the server."""
         told = os.environ.pop(VARIABLE, "")
         return cls(*map(int, told.split())) if told else None
 
     def listens_on(self, port: int) -> None:
-        """Have the next server take the same port, so that open pages find it."""
+        """Report the port, so that a restarted server reuses it and open pages can reconnect."""
         self._link.sendall(str(port).encode())
 
     def _stop_with_parent(self) -> None:
@@ -51,9 +55,9 @@ class Supervisor:
 
 
 def supervise(port: int, was_stuck: Callable[[str], None]) -> int:
-    """Run this command again as the server, until it ends for another reason than stuck code. Returns its exit code.
+    """Run this command as the server, restarting it whenever stuck code kills it. Returns its final exit code.
 
-    was_stuck: called before each restart with the author's line, which is empty if the stack does not show it.
+    was_stuck: called before each restart with the stuck line of the author's code, or "" if the stack does not show it.
     """
     while True:
         link, servers_link = socket.socketpair()
@@ -64,7 +68,7 @@ def supervise(port: int, was_stuck: Callable[[str], None]) -> int:
                     [sys.executable, *sys.orig_argv[1:]],
                     env={**os.environ, VARIABLE: " ".join(map(str, (*inherited, port)))},
                     pass_fds=inherited,
-                    start_new_session=True,  # or Ctrl-C would reach it twice
+                    start_new_session=True,  # otherwise it would receive Ctrl-C twice
                 )
             try:
                 code = server.wait()
@@ -81,7 +85,7 @@ def supervise(port: int, was_stuck: Callable[[str], None]) -> int:
 
 
 def _await_end(server: subprocess.Popen[bytes]) -> None:
-    """Wait for a server that was told to stop. Kill it if it is stuck, or at a second Ctrl-C."""
+    """Wait for the server to stop. Kill it on a timeout or a second Ctrl-C."""
     try:
         server.wait(STOP_TIMEOUT_S)
     except (subprocess.TimeoutExpired, KeyboardInterrupt):

@@ -1,4 +1,4 @@
-"""`moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`: uses documents as a client does."""
+"""`moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`: client operations on documents."""
 
 from __future__ import annotations
 
@@ -19,18 +19,21 @@ from cluster.ids import DocumentId, Position
 from cluster.overview.words import counted
 from cluster.text_files import text_of
 
-Address = Annotated[str, typer.Argument(help="The document: SPACE/KEY", metavar="DOCUMENT")]
+Address = Annotated[str, typer.Argument(help="Document address: SPACE/KEY.", metavar="DOCUMENT")]
 Payload = Annotated[
-    str, typer.Argument(help="Parameters, a JSON object; @FILE reads a file, - stdin.", metavar="JSON", show_default=False)
+    str,
+    typer.Argument(
+        help="Parameters as a JSON object. Use @FILE to read a file, or - to read stdin.", metavar="JSON", show_default=False
+    ),
 ]
 
 
 _CURLY_QUOTES: Final = frozenset("\u201c\u201d\u201e\u00ab\u00bb")
-"""Phones and word processors put them in the place of straight ones."""
+"""Phones and word processors substitute these for straight quotes."""
 
 
 def _payload(text: str) -> bytes:
-    """The parameters as bytes. Raises CommandFailed unless they are a JSON object; the cluster checks the rest."""
+    """Read the parameters. Raises CommandFailed unless they are a JSON object; the cluster validates the rest."""
     what, file = "the parameters are", text[1:] if text.startswith("@") else ""
     if text == "-":
         raw = sys.stdin.buffer.read()
@@ -44,14 +47,14 @@ def _payload(text: str) -> bytes:
         written = text_of(raw)
     except UnicodeDecodeError as error:
         raise WrongUsage(
-            f"{what} not UTF-8 from byte {error.start} on", state="nothing was sent", next_step="save the file as UTF-8"
+            f"{what} not valid UTF-8 at byte {error.start}", state="nothing was sent", next_step="save the file as UTF-8"
         ) from None
     try:
         decoded = json.loads(written)
     except (ValueError, RecursionError) as error:
         next_step = "correct the file" if file else """quote them for the shell: '{"text": "hello"}'"""
         if not _CURLY_QUOTES.isdisjoint(written):
-            next_step = "write straight quotes for the curly ones"
+            next_step = "replace the curly quotes with straight quotes"
         raise WrongUsage(f"{what} not JSON: {error}", state="nothing was sent", next_step=next_step) from None
     if not isinstance(decoded, dict):
         raise WrongUsage(f"{what} not a JSON object", state="nothing was sent", next_step="""for example '{"text": "hello"}'""")
@@ -59,7 +62,7 @@ def _payload(text: str) -> bytes:
 
 
 def position_of(text: str) -> Position:
-    """The position `EPOCH.INDEX` from the command line. Raises CommandFailed."""
+    """Parse `EPOCH.INDEX`. Raises CommandFailed."""
     epoch, dot, index = text.partition(".")
     if not dot or not epoch.isdecimal() or not index.isdecimal():
         raise WrongUsage(f"{text!r} is not a position", next_step="write EPOCH.INDEX, for example 1.42")
@@ -67,7 +70,7 @@ def position_of(text: str) -> Position:
 
 
 def place(position: Position) -> dict[str, int]:
-    """A position as --json shows it."""
+    """Format a position for --json."""
     return {"epoch": position.epoch, "index": position.index}
 
 
@@ -90,8 +93,8 @@ def create(
 ) -> None:
     """Create a document.
 
-    Exit codes: 0 created, or it exists with --if-not-exists. 2 wrong command line. 3 no node answers. 4 refused, nothing
-    changed. 5 not known: read it.
+    Exit codes: 0 created, or already exists (--if-not-exists). 2 invalid usage. 3 no node is reachable. 4 rejected, nothing
+    changed. 5 outcome unknown: read the document.
 
     Example: moot doc create chat/lobby '{"title": "tea"}' --as alice@acme
     """
@@ -111,16 +114,18 @@ def create(
 def send(
     cluster: Cluster,
     document: Address,
-    channel: Annotated[str, typer.Argument(help="The handler's name: moot space show SPACE lists them.", metavar="CHANNEL")],
+    channel: Annotated[
+        str, typer.Argument(help="Channel (handler name), as listed by `moot space show SPACE`.", metavar="CHANNEL")
+    ],
     payload: Payload = "{}",
     who: Who = "",
 ) -> None:
-    """Send a message to a document, and show the answer of its handler.
+    """Send a message to a document and print the handler's result.
 
-    When the command returns, the message is on the disks of a majority of the replicas.
+    When the command returns, the message is durable on a majority of the replicas.
 
-    Exit codes: 0 answered. 2 wrong command line. 3 no node answers. 4 refused, by the cluster or by the document's code;
-    nothing changed. 5 not known: read before you repeat it.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected by the cluster or refused by the document,
+    nothing changed. 5 outcome unknown: read the document before you retry.
 
     Example: moot doc send chat/lobby say '{"text": "hello"}' --as alice@acme
     """
@@ -138,14 +143,14 @@ def read(
         str, typer.Option("--at-least", help="Read from any replica that has reached this position, EPOCH.INDEX.")
     ] = "",
     stale: Annotated[
-        bool, typer.Option("--any", help="Read what the asked node has, which may be old. Works without a majority.")
+        bool, typer.Option("--any", help="Allow a stale read from the contacted node. Works without a quorum.")
     ] = False,
 ) -> None:
-    """Read the view that you may see of a document.
+    """Read your view of a document.
 
-    By default the read is linearizable: it includes every change that was acknowledged before.
+    By default, the read is linearizable: it reflects every previously acknowledged write.
 
-    Exit codes: 0. 2 wrong command line. 3 no node answers. 4 refused: no such document, or it may not be seen.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 no such document, or access denied.
 
     Example: moot doc read chat/lobby --as alice@acme
     """
@@ -162,14 +167,14 @@ def read(
 def blob(
     cluster: Cluster,
     document: Address,
-    hash: Annotated[str, typer.Argument(help="The blob's hash, as the view shows it.", metavar="HASH")],
-    output: Annotated[Path, typer.Option("--output", "-o", help="The file to write.")],
+    hash: Annotated[str, typer.Argument(help="Blob hash, as shown in the view.", metavar="HASH")],
+    output: Annotated[Path, typer.Option("--output", "-o", help="Output file.")],
     who: Who = "",
 ) -> None:
     """Save a blob of a document to a file.
 
-    Exit codes: 0. 2 wrong command line, or the file cannot be written. 3 no node answers. 4 refused: no such document, or the
-    view that you may see has no such blob.
+    Exit codes: 0 success. 2 invalid usage, or the file cannot be written. 3 no node is reachable. 4 no such document, or your
+    view does not contain the blob.
 
     Example: moot doc blob album/wall 9f86d081884c7d65... --output wall.png --as alice@acme
     """
@@ -187,19 +192,19 @@ def watch(
     cluster: Cluster,
     document: Address,
     who: Who = "",
-    count: Annotated[int, typer.Option("--count", help="End after this many changes; 0 for never.", min=0)] = 0,
+    count: Annotated[int, typer.Option("--count", help="Number of changes after which to exit; 0 for no limit.", min=0)] = 0,
     resume_after: Annotated[
-        str, typer.Option("--after", help="Continue after this position, EPOCH.INDEX: with patches, if they are still kept.")
+        str, typer.Option("--after", help="Position (EPOCH.INDEX) to resume after. Uses patches if they are still retained.")
     ] = "",
 ) -> None:
-    """Show a document and every change to it, until Ctrl-C.
+    """Stream the changes to a document until Ctrl-C.
 
-    It shows the whole view first, then each change and event when it is committed. It continues when nodes restart.
+    The command prints the full view, then each change and event as it is committed. It reconnects when nodes restart.
 
-    With --json each step is one line: {"position", "reset", "view"} or {"position", "reset", "patch"}, and "events" if there
-    are any.
+    With --json, each update is one line: {"position", "reset", "view"} or {"position", "reset", "patch"}, plus "events" if
+    there are any.
 
-    Exit codes: 0 ended by --count. 3 no node answers. 4 refused: no such document, or it may not be seen. 130 Ctrl-C.
+    Exit codes: 0 --count was reached. 3 no node is reachable. 4 no such document, or access denied. 130 interrupted.
 
     Example: moot doc watch chat/lobby --as alice@acme
     """
@@ -211,7 +216,7 @@ def watch(
         async with cluster.client(who) as client, client.watch(target.space, target.key, resume_after=after) as changes:
             async for change in changes:
                 if change.position == last and not (change.reset or change.patch or change.events):
-                    continue  # only the node that serves the watch has changed
+                    continue  # the watch only moved to another node
                 last = change.position
                 _show_change(change, wants_json())
                 shown += 1
@@ -235,7 +240,7 @@ def _show_change(change: Change, as_json: bool) -> None:
     lines = [_told(operation) for operation in change.patch or ()]
     lines += [Text.assemble((each.name, "magenta"), f" {_compact(each.value)}") for each in change.events]
     if not lines and not change.reset:
-        lines = [Text("nothing that you may see", style="dim")]
+        lines = [Text("no visible change", style="dim")]
     for line in lines:
         out.print(label, line, soft_wrap=True)
         label = Text(" " * 10)
@@ -246,7 +251,7 @@ def _compact(value: Any) -> str:
 
 
 def _told(operation: dict[str, Any]) -> Text:
-    """One operation of a patch on one line."""
+    """Format one patch operation on one line."""
     if operation["op"] == "splice":
         text = Text(f"{operation['path']} at {operation['at']}: ")
         if operation["delete"]:
@@ -263,14 +268,14 @@ def _told(operation: dict[str, Any]) -> Text:
 @command
 def list_(
     cluster: Cluster,
-    space: Annotated[str, typer.Argument(help="The space.", metavar="SPACE")],
-    prefix: Annotated[str, typer.Option("--prefix", help="Only keys that begin with this.")] = "",
-    limit: Annotated[int, typer.Option("--limit", help="At most this many; 0 for all.", min=0)] = 1000,
+    space: Annotated[str, typer.Argument(help="Space name.", metavar="SPACE")],
+    prefix: Annotated[str, typer.Option("--prefix", help="Key prefix to filter by.")] = "",
+    limit: Annotated[int, typer.Option("--limit", help="Maximum number of documents; 0 for all.", min=0)] = 1000,
     who: Who = "",
 ) -> None:
     """List the documents of a space.
 
-    Exit codes: 0. 3 no node answers. 4 refused.
+    Exit codes: 0 success. 3 no node is reachable. 4 rejected.
 
     Example: moot doc list chat --prefix room-
     """
@@ -302,9 +307,10 @@ def list_(
 def delete(cluster: Cluster, document: Address, who: Who = "") -> None:
     """Delete a document.
 
-    Its key can be used again for a new document, which begins in a later epoch.
+    The key can be reused. A new document with the same key starts in a later epoch.
 
-    Exit codes: 0 deleted. 3 no node answers. 4 refused: its code does not allow it, or there is none. 5 not known: read it.
+    Exit codes: 0 deleted. 3 no node is reachable. 4 the document's code forbids it, or no such document. 5 outcome unknown:
+    read the document.
 
     Example: moot doc delete chat/lobby --as alice@acme
     """

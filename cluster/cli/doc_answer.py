@@ -1,4 +1,4 @@
-"""`moot doc answer`: somebody answers what a document asks them."""
+"""`moot doc answer`: answers a document's ask from the command line."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from cluster.command_errors import Refused, WrongUsage
 from cluster.ids import DocumentId
 
 TAKEN: Final = 1_000
-"""Questions of other documents that are looked through. They are given back at once."""
+"""The maximum number of asks to scan. Asks from other documents are released immediately."""
 PATIENCE_S: Final = 5.0
 
 
@@ -24,13 +24,13 @@ PATIENCE_S: Final = 5.0
 def answer(
     cluster: Cluster,
     document: Address,
-    value: Annotated[str, typer.Argument(help="The answer, as JSON.", metavar="JSON")],
+    value: Annotated[str, typer.Argument(help="Answer, as JSON.", metavar="JSON")],
     who: Who = "",
 ) -> None:
-    """Answer the oldest question that a document asks you.
+    """Answer the oldest ask that a document has addressed to you.
 
-    Exit codes: 0 answered. 2 wrong command line. 3 no node answers. 4 nothing is asked, or the answer is refused; nothing
-    changed. 5 not known: read before you repeat it.
+    Exit codes: 0 answered. 2 invalid usage. 3 no node is reachable. 4 no pending ask, or the answer was refused; nothing
+    changed. 5 outcome unknown: read the document before you retry.
 
     Example: moot doc answer duel/first '"paper"' --as alice@local
     """
@@ -54,8 +54,8 @@ async def _answered(client: Client, target: DocumentId, value: Any) -> Ask:
                     break
     except TimeoutError:
         raise Refused(
-            f"{target} asks you nothing",
-            next_step=f"moot doc flows {target} shows whom it asks; say who you are: --as NAME@AUTHORITY",
+            f"{target} has no pending ask for you",
+            next_step=f"moot doc flows {target} shows whom it asks; to act as that user: --as NAME@AUTHORITY",
             reason="NOT_ASKED",
         ) from None
     await client.answer(target.space, target.key, ask.id, value)

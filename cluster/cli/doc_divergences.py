@@ -1,4 +1,4 @@
-"""`moot doc divergences`: documents whose replicas differ, and how far their repair is."""
+"""`moot doc divergences`: lists documents whose replicas diverged, and the state of their repair."""
 
 from __future__ import annotations
 
@@ -15,30 +15,33 @@ _COLORS = {"healed": "green", "healing": "yellow", "waiting": "yellow", "frozen"
 
 @command
 def divergences(cluster: Cluster) -> Exit:
-    """List documents whose replicas were found to differ.
+    """List documents whose replicas have diverged.
 
-    For each it shows the first command and field that differ, the nodes on each side, and the state of the repair. Each node
-    keeps its 100 newest reports. A document that is frozen, or that waits for voters, takes no commands.
+    For each document, the command shows the first command and field that differ, the nodes on each side, and the state of the
+    repair. Each node keeps its 100 most recent reports. A document that is frozen or waiting for voters rejects commands.
 
-    Exit codes: 0 there are none, or all are healed. 1 some are not healed. 3 no node answers.
+    Exit codes: 0 there are none, or all are healed. 1 some are not healed. 3 no node is reachable.
 
     Example: moot doc divergences
     """
     rows = run(_rows(cluster))
     if_json({"divergences": rows})
     if not rows:
-        say("no replicas were found to differ, as far as the nodes that answered remember")
+        say("the nodes that responded have no record of a divergence")
     else:
         shown = table("document", "since command", "handler", "differs", "first field", "sides", "")
         for row in rows:
             sides = " | ".join(",".join(side["nodes"]) for side in row["sides"])
-            since = row["position"] if row["raft_index"] else "older than what is kept"
+            since = row["position"] if row["raft_index"] else "older than the retained log"
             remedy = styled(row["remedy"], _COLORS.get(row["remedy"], "red"))
             shown.add(row["document"], since, row["channel"], ", ".join(row["differs"]), row["field"], sides, remedy)
         out.print(shown)
         for row in rows:
             if row["misled"]:
-                say(f"{row['document']}: {row['leader']} led and was in the minority: its answers since may be contradicted")
+                say(
+                    f"{row['document']}: the leader {row['leader']} was in the minority: its responses since then may be"
+                    " contradicted"
+                )
             if row["next_epoch"] or row["remedy"] == "healed":
                 say(f"{row['document']}: {consequence(row)}")
     return Exit.DONE if all(row["remedy"] == "healed" for row in rows) else Exit.NO

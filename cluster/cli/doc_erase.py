@@ -1,4 +1,4 @@
-"""`moot doc erase`: leaves nothing of a document, or of its past."""
+"""`moot doc erase`: permanently erases a document or its history."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from cluster.ids import Position
 def erase(
     cluster: Cluster,
     document: Address,
-    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It stays in the history.")],
-    history: Annotated[bool, typer.Option("--history", help="Erase only the past. The document goes on as it is.")] = False,
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
+    history: Annotated[bool, typer.Option("--history", help="Erase only the history, and keep the current state.")] = False,
     who: Who = "",
 ) -> None:
-    """Erase a document, so that nothing of its content stays.
+    """Permanently erase a document and all its content.
 
-    Its state, its history and the answers to its clients go from all replicas at once, for ever. No code of the document is
-    asked. Its key can be used again. What others have copied stays: forks, and what it has sent to other documents.
+    The document's state, history and stored responses are removed from all replicas immediately and irreversibly. No document
+    code runs, and the key can be reused. Copies elsewhere remain, such as forks and messages sent to other documents.
 
-    With --history the document goes on, and only its past is erased. Clients stay connected.
+    With --history, only the history is erased. The document keeps running, and clients stay connected.
 
-    A document that was deleted before still has a history: erase it, too.
+    A deleted document still has a history, so erase it as well.
 
-    Exit codes: 0 done. 2 wrong command line. 3 no node answers. 4 refused, nothing changed: there never was one, or its
-    replicas differ. 5 not known: type it again.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the document never existed, or
+    its replicas have diverged. 5 outcome unknown: retry.
 
     Example: moot doc erase chat/ann --reason "she asked for it, #12"
     """
@@ -43,13 +43,16 @@ def erase(
     clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
     clear["archive_keeps_versions"] = answer.archive_keeps_versions
     if_json({"document": str(target), "position": place(position), "history": history, **clear})
-    later = ", later if it had rested there"  # a pack goes when nothing needs the other documents in it
+    later = ", or later if the document was offloaded there"  # a pack is deleted only when none of its documents is needed
     say(f"{f'the past of {target}' if history else target} is erased at {position}")
     say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
     if answer.archive_keeps:
         say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")
     if answer.archive_keeps_versions:
-        say("the bucket keeps deleted objects as old versions, for as long as its rule for noncurrent versions says", "yellow")
+        say(
+            "the bucket keeps deleted objects as old versions until its lifecycle rule for noncurrent versions expires them",
+            "yellow",
+        )
 
 
 def _day(at_ms: int) -> str | None:

@@ -1,4 +1,4 @@
-"""`moot doc flows`: the flows of a document that wait, and why one does not go on."""
+"""`moot doc flows`: lists and stops the waiting flows of a document."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ from cluster.shard.model.document import decode_record
 def flows(
     cluster: Cluster,
     document: Address,
-    stop: Annotated[str, typer.Option("--stop", help="End the flow of this id.", metavar="ID")] = "",
-    reason: Annotated[str, typer.Option("--reason", help="Why you stop it. It is stored in the history.")] = "stopped by hand",
+    stop: Annotated[str, typer.Option("--stop", help="ID of a flow to stop.", metavar="ID")] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Reason for stopping, recorded in the history.")] = "stopped by hand",
     who: Who = "",
 ) -> Exit:
-    """Show where each flow of a document waits, since when, and for what.
+    """Show where each flow of a document is waiting, since when, and for what.
 
-    If the part behind an await has failed, it is tried again later: `moot space errors` has the line. --stop ends a flow, and
-    the flows below it. No code of the document runs then, so the flow does not clear up. Answers that it has not consumed go
-    back to their workers, which undo them.
+    If the segment after an await fails, it is retried later; `moot space errors` shows the failing line. --stop terminates a
+    flow and its child flows. No document code runs, so the flow cannot clean up. Answers that it has not consumed are returned
+    to their workers, which undo them.
 
-    Exit codes: 0 done. 1 a part has failed. 2 wrong command line. 3 no node answers. 4 no such document or flow. 5 not known
-    whether the flow was stopped: look again.
+    Exit codes: 0 success. 1 a segment has failed. 2 invalid usage. 3 no node is reachable. 4 no such document or flow. 5
+    outcome of --stop unknown: list the flows again.
 
     Example: moot doc flows shop/order-7
     """
@@ -48,7 +48,7 @@ def flows(
     found = run(_flows_of(cluster.places, target))
     if_json({"document": str(target), "flows": [_row(each) for each in found]})
     if not found:
-        say(f"no flow of {target} waits", "dim")
+        say(f"{target} has no waiting flows", "dim")
     else:
         shown = table("id", "at", "since", "waits for", "until", ">failures")
         for each in found:
@@ -63,7 +63,7 @@ def _row(each: FlowStatus) -> dict[str, Any]:
 
 
 async def _flows_of(places: Sequence[Place], document: DocumentId) -> list[FlowStatus]:
-    """Raises UnknownDocument."""
+    """Fetch the flows of a document. Raises UnknownDocument."""
     ask = await holder_of(places, document)
     found = await ask("InspectDocument", document={"space": document.space, "key": document.key}, with_record=True)
     record = decode_record(found.record)
@@ -73,7 +73,7 @@ async def _flows_of(places: Sequence[Place], document: DocumentId) -> list[FlowS
 
 
 def _stopped(cluster: Cluster, document: DocumentId, id: str, reason: str, who: str) -> Position:
-    """A repair that removes the flow."""
+    """Stop a flow with a repair that removes it from the state."""
     patch = b'[{"op":"remove","path":"/-flows/%s"}]' % id.encode()
     named = {"space": document.space, "key": document.key}
     answer = cluster.ask("RepairDocument", who, document=named, patch=patch, reason=reason)

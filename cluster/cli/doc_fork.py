@@ -23,28 +23,28 @@ from cluster.replay.timeline import cut, end, seen_by
 def fork(
     cluster: Cluster,
     source: Source,
-    output: Annotated[Path | None, typer.Option("--output", help="The file to write.")] = None,
-    to: Annotated[str, typer.Option("--to", help="SPACE/KEY: the new document.", metavar="DOCUMENT")] = "",
-    index: Annotated[int, typer.Option("--at", help="The last index to keep; 0 for all.", min=0)] = 0,
+    output: Annotated[Path | None, typer.Option("--output", help="Output file.")] = None,
+    to: Annotated[str, typer.Option("--to", help="Address of the new document: SPACE/KEY.", metavar="DOCUMENT")] = "",
+    index: Annotated[int, typer.Option("--at", help="Last index to include; 0 for all.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
-    With --output the file has the history up to that position. `Document.simulate(history=FILE)` continues from it in a test,
-    and replay, show, diff, why and audit can read it. With --as the file has no commands, and only the state that this
-    principal was shown: visible fields have their values, all others their defaults.
+    With --output, the file contains the history up to that position. Tests can resume from it with
+    `Document.simulate(history=FILE)`, and replay, show, diff, why and audit can read it. With --as, the file contains no
+    commands, only the state that the principal could see: hidden fields have their default values.
 
-    With --to a new document begins with that state, by one command in its log. No constructor and no gate run, and no alarms or
-    asks are armed. The code must have been deployed to the space of the new document.
+    With --to, a single logged command creates a new document with that state. The constructor and the gate do not run, and no
+    alarms or asks are armed. The code must already have been deployed to the target space.
 
-    Exit codes: 0. 2 no such position, or the gate did not admit the principal. 3 no node answers. 4 no such document, or the
-    key is taken.
+    Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document, or
+    the target already exists.
 
     Example: moot doc fork cards/table --at 12 --output before-the-quarrel.json; moot doc fork cards/table --to cards/copy
     """
     if (output is None) is (not to):
-        raise WrongUsage("a fork goes to a file or to a document", next_step="--output FILE, or --to SPACE/KEY")
+        raise WrongUsage("exactly one of --output and --to is required", next_step="--output FILE, or --to SPACE/KEY")
     who = principal_named(viewer)
     target = document_of(to) if to else None
     exported = history_of(source, cluster, (epoch, index) if index else None)
@@ -69,11 +69,11 @@ def fork(
     if_json(told)
     say(text)
     if left_out:
-        say(f"only a part of these was shown, so they are left out: {', '.join(left_out)}", "yellow")
+        say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
 
 
 def _made(cluster: Cluster, target: DocumentId, forked: dict[str, Any], seen_as: str) -> Position:
-    """Make a document that begins with the end of a history."""
+    """Create a document from the final state of a history."""
     live = end(forked)
     assert live.instance is not None, "a document is forked where it existed"
     answer = cluster.ask(

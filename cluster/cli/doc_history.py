@@ -1,4 +1,4 @@
-"""`moot doc inspect`, `log`, `replay`: compares replicas of a document, shows its history, and runs the history again."""
+"""`moot doc inspect`, `log`, `replay`: compares the replicas of a document, and shows and replays its history."""
 
 from __future__ import annotations
 
@@ -44,20 +44,22 @@ from cluster.replay.verify import replay as replay_export
 BEGINNING: Final = (1, 1)
 """The first position of every document."""
 LIMIT: Final = 100
-"""How many commands `moot doc log` shows by default."""
+"""The default number of commands that `moot doc log` shows."""
 SHOWN_MAX: Final = 20
-"""How many differences, and how many failures, `moot doc replay` prints."""
+"""The maximum number of differences, and of failures, that `moot doc replay` prints."""
 
-Source = Annotated[str, typer.Argument(help="SPACE/KEY, or a file of `moot doc log --export`.", metavar="DOCUMENT")]
+Source = Annotated[str, typer.Argument(help="SPACE/KEY, or a file written by `moot doc log --export`.", metavar="DOCUMENT")]
 
 
 @command
 def inspect(cluster: Cluster, document: Address) -> Exit:
     """Compare the replicas of a document.
 
-    It shows position, hash of the record, and chain of each replica. Replicas at the same position must have equal records.
+    The command shows each replica's position, checkpoint hash and hash chain. Replicas at the same position must have identical
+    checkpoints.
 
-    Exit codes: 0 replicas at the same position are equal. 1 they differ, or no replica has the document. 3 no node answers.
+    Exit codes: 0 replicas at the same position are equal. 1 they differ, or no replica has the document. 3 no node is
+    reachable.
 
     Example: moot doc inspect chat/lobby
     """
@@ -74,9 +76,9 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
         shown.add(*_replica_cells(row), notes)
     out.print(shown)
     for node, text in errors.items():
-        out.print(Text(f"{node} could not be asked: {text}", style="yellow"))
+        out.print(Text(f"cannot query {node}: {text}", style="yellow"))
     if not equal:
-        out.print(Text("replicas at one position differ", style="bold red"))
+        out.print(Text("replicas at the same position differ", style="bold red"))
     elif len(by_position) > 1:
         out.print(Text("replicas are at different positions: some are still applying", style="dim"))
     return Exit.DONE if equal and any(row["exists"] for row in rows) else Exit.NO
@@ -91,7 +93,7 @@ def _replica_cells(row: dict[str, Any]) -> list[object]:
 
 
 async def _inspected(addresses: list[Place], target: DocumentId) -> tuple[list[dict[str, Any]], dict[str, str]]:
-    """The replicas of the document, and why others could not be asked."""
+    """Return a row for each replica that responded, and the error for each one that did not."""
     named = {"space": target.space, "key": target.key}
     places, holders = await holders_of(addresses, target)
     answers = await ask_all({node: places[node] for node in holders}, "InspectDocument", document=named)
@@ -110,23 +112,23 @@ async def _inspected(addresses: list[Place], target: DocumentId) -> tuple[list[d
 def log(
     cluster: Cluster,
     document: Address,
-    first: Annotated[int, typer.Option("--from", help="First index; 0 for the earliest that is kept.", min=0)] = 0,
-    limit: Annotated[int, typer.Option("--limit", help="At most this many commands; 0 for all.", min=0)] = LIMIT,
-    last: Annotated[int | None, typer.Option("--last", help="The newest commands, at most this many.", min=1)] = None,
-    epoch: Annotated[int, typer.Option("--epoch", help="The epoch; 0 for the present one.", min=0)] = 0,
+    first: Annotated[int, typer.Option("--from", help="First index; 0 for the earliest retained.", min=0)] = 0,
+    limit: Annotated[int, typer.Option("--limit", help="Maximum number of commands; 0 for all.", min=0)] = LIMIT,
+    last: Annotated[int | None, typer.Option("--last", help="Number of most recent commands to show.", min=1)] = None,
+    epoch: Annotated[int, typer.Option("--epoch", help="Epoch; 0 for the current one.", min=0)] = 0,
     export: Annotated[
-        Path | None, typer.Option("--export", help="Write the whole history with its code to a file for `moot doc replay`.")
+        Path | None, typer.Option("--export", help="File to write the full history and its code to, for `moot doc replay`.")
     ] = None,
 ) -> None:
     """Show the history of a document: each command with its sender, time and outcome.
 
-    Exit codes: 0. 3 no node answers. 4 no such document, or older than what is kept.
+    Exit codes: 0 success. 3 no node is reachable. 4 no such document, or the requested range is no longer retained.
 
     Example: moot doc log chat/lobby --last 20; moot doc log chat/lobby --export lobby.json
     """
     target = document_of(document)
     if last is not None and (first or limit != LIMIT):
-        raise WrongUsage("--last goes without --from and --limit")
+        raise WrongUsage("--last cannot be combined with --from or --limit")
     if export is not None:
         _export(target, export, cluster)
         return
@@ -176,19 +178,19 @@ def _export(target: DocumentId, path: Path, cluster: Cluster) -> None:
 
 def write_export(exported: dict[str, Any], path: Path) -> None:
     """Write a history to a file. Raises CommandFailed."""
-    # It has what the document shows to nobody.
+    # A history contains private data.
     with named_file("write", path), open(path, "w", encoding="utf-8", opener=private) as file:
         file.write(json.dumps(exported, ensure_ascii=False) + "\n")
 
 
 def warn(trouble: str) -> None:
-    """Say why older commands are missing."""
+    """Warn that older commands are missing because the archive is unreadable."""
     err.print(Text(f"older commands are in the archive, which cannot be read now: {trouble}", style="yellow"), soft_wrap=True)
 
 
 @contextmanager
 def reading() -> Iterator[None]:
-    """Turn errors in a history into errors of usage (exit code 2): the cluster did not refuse anything."""
+    """Convert errors in a history to usage errors (exit code 2), because the cluster did not reject anything."""
     try:
         yield
     except ClusterError as error:
@@ -196,9 +198,9 @@ def reading() -> Iterator[None]:
 
 
 def history_of(source: str, cluster: Cluster, back_to: tuple[int, int] | None = None) -> dict[str, Any]:
-    """The history from a file, or from the cluster if `source` is not a file. Raises CommandFailed, ClusterError.
+    """Load a history from a file, or from the cluster if `source` is not a file. Raises CommandFailed and ClusterError.
 
-    back_to: see `exported_history`.
+    back_to: as in `exported_history`.
     """
     if Path(source).is_file():
         with named_file("read", source), reading():
@@ -206,18 +208,20 @@ def history_of(source: str, cluster: Cluster, back_to: tuple[int, int] | None = 
     try:
         document = DocumentId.parse(source)
     except InvalidName:
-        raise WrongUsage(f"cannot read {source}: it is no file, and no SPACE/KEY", state="nothing was changed") from None
+        raise WrongUsage(
+            f"cannot read {source}: it is neither a file nor a SPACE/KEY address", state="nothing was changed"
+        ) from None
     return run(exported_history(cluster.places, document, back_to, warn))
 
 
 @command
 def replay(cluster: Cluster, source: Source) -> Exit:
-    """Run the history of a document again on this machine, and compare the results.
+    """Replay the history of a document locally, and compare the results with the recorded ones.
 
-    It compares every outcome, every answer, and the chain over all writes. It shows the traceback of each command that failed,
-    also of those that nodes have forgotten. A file needs no cluster.
+    The command compares every outcome, every response, and the hash chain over all writes. It prints the traceback of each
+    failed command, even if the nodes no longer have it. Replaying a file requires no cluster.
 
-    Exit codes: 0 everything is equal. 1 something differs. 2 the history cannot be replayed. 3 no node answers. 4 no such
+    Exit codes: 0 everything is equal. 1 something differs. 2 the history cannot be replayed. 3 no node is reachable. 4 no such
     document.
 
     Example: moot doc replay chat/lobby; moot doc log chat/lobby --export lobby.json && moot doc replay lobby.json

@@ -1,4 +1,4 @@
-"""`moot doc links`: what a document has of others, and why something is missing."""
+"""`moot doc links`: shows the linked values of a document, and why any are missing."""
 
 from __future__ import annotations
 
@@ -13,13 +13,12 @@ from cluster.overview.links import LinkStatus, links_of
 
 @command
 def links(cluster: Cluster, document: Address) -> Exit:
-    """Show what a document links to.
+    """Show the links of a document.
 
-    For each source it shows the value that the document has, and the position at which the source showed it. If the source
-    shows something else now, or can show nothing else, it says why.
+    For each source, the command shows the document's copy of the exported value and the source position that it came from. If
+    the copy is out of date or the source cannot update it, the command shows why.
 
-    Exit codes: 0 the document has everything that its sources show. 1 something is missing, older or frozen. 3 no node answers.
-    4 no such document.
+    Exit codes: 0 all links are up to date. 1 a value is missing, stale or frozen. 3 no node is reachable. 4 no such document.
 
     Example: moot doc links chat/lobby
     """

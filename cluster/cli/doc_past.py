@@ -1,7 +1,6 @@
-"""`moot doc show`, `diff`, `why`, `audit`: earlier states of a document, computed from its history.
+"""`moot doc show`, `diff`, `why`, `audit`: read-only commands that compute earlier states of a document from its history.
 
-Each command takes a document of a running cluster, and fetches its history, or a file of `moot doc log --export`, which needs
-no cluster. None of them changes anything.
+Each command either fetches the history from a running cluster or reads a file written by `moot doc log --export`.
 """
 
 from __future__ import annotations
@@ -24,18 +23,18 @@ from cluster.overview.words import counted, moment
 from cluster.replay.audit import ANSWER, EVENTS, Audit, audit
 from cluster.replay.timeline import ABSENT, Cause, at, causes, difference, shown
 
-Epoch = Annotated[int, typer.Option("--epoch", help="The epoch; 0 for the last.", min=0)]
+Epoch = Annotated[int, typer.Option("--epoch", help="Epoch; 0 for the latest.", min=0)]
 Viewer = Annotated[
-    str | None, typer.Option("--as", help="Show what this principal saw. Default: the whole state with private fields.")
+    str | None, typer.Option("--as", help="Principal whose view to use. Default: the full state, including private fields.")
 ]
 
 
 _NAMED: Final = {ANSWER: "the answer to its command", EVENTS: "the events that it was sent"}
-"""Differences that an audit finds outside of the view, by their paths."""
+"""Labels for the audit differences that are outside the view, by path."""
 
 
 def principal_named(name: str | None) -> Principal | None:
-    """The principal of an option; None if it is not given. Raises CommandFailed."""
+    """Parse the principal of an option, or return None if it was not given. Raises CommandFailed."""
     if name is None:
         return None
     try:
@@ -48,13 +47,13 @@ def principal_named(name: str | None) -> Principal | None:
 def show(
     cluster: Cluster,
     source: Source,
-    index: Annotated[int, typer.Option("--at", help="The index; 0 for the end.", min=0)] = 0,
+    index: Annotated[int, typer.Option("--at", help="Index; 0 for the latest.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
 ) -> None:
     """Show a document as it was at an earlier position.
 
-    Exit codes: 0. 2 no such position, or the gate did not admit the principal. 3 no node answers. 4 no such document.
+    Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document.
 
     Example: moot doc show chat/lobby --at 17 --as alice@acme; moot doc show lobby.json --at 17
     """
@@ -72,14 +71,14 @@ def show(
 def diff(
     cluster: Cluster,
     source: Source,
-    first: Annotated[int, typer.Option("--from", help="The earlier index.", min=1)],
-    last: Annotated[int, typer.Option("--to", help="The later index; 0 for the end.", min=0)] = 0,
+    first: Annotated[int, typer.Option("--from", help="Start index.", min=1)],
+    last: Annotated[int, typer.Option("--to", help="End index; 0 for the latest.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
 ) -> None:
-    """Show what changed between two positions of a document, as a JSON Patch.
+    """Show the changes between two positions of a document as a JSON Patch.
 
-    Exit codes: 0 (also when nothing changed). 2 no such position. 3 no node answers. 4 no such document.
+    Exit codes: 0 success, even if nothing changed. 2 no such position. 3 no node is reachable. 4 no such document.
 
     Example: moot doc diff chat/lobby --from 3 --to 9 --as alice@acme
     """
@@ -93,7 +92,7 @@ def diff(
 
 
 def show_patch(patch: list[dict[str, Any]]) -> None:
-    """A JSON Patch as a table."""
+    """Print a JSON Patch as a table."""
     changes = table("what", "path", "value")
     for operation in patch:
         value = {name: each for name, each in operation.items() if name not in ("op", "path")}
@@ -104,13 +103,15 @@ def show_patch(patch: list[dict[str, Any]]) -> None:
 
 @command
 def why(
-    cluster: Cluster, source: Source, path: Annotated[str, typer.Argument(help="A JSON pointer into the state: /board/4")]
+    cluster: Cluster,
+    source: Source,
+    path: Annotated[str, typer.Argument(help="JSON pointer into the state, such as /board/4.")],
 ) -> None:
-    """Show every command that changed one value of a document.
+    """Show every command that changed a value in a document.
 
-    For each it shows the sender, the time, and the value before and after.
+    Each row has the sender, the time, and the value before and after.
 
-    Exit codes: 0. 2 not a path. 3 no node answers. 4 no such document.
+    Exit codes: 0 success. 2 invalid path. 3 no node is reachable. 4 no such document.
 
     Example: moot doc why tictactoe/final /board/4
     """
@@ -144,7 +145,7 @@ def _cause_row(cause: Cause) -> dict[str, Any]:
 
 
 def _payload_of(row: dict[str, Any]) -> Any:
-    """The payload of a command. A thaw is shown without its record, which is the whole document."""
+    """Return the payload of a command. A thaw is shown without its checkpoint, which contains the whole document."""
     payload = json.loads(row["payload"] or "{}")
     return {name: each for name, each in payload.items() if name != "record"} if row["kind"] == "thaw" else payload
 
@@ -153,22 +154,26 @@ def _payload_of(row: dict[str, Any]) -> Any:
 def audit_(
     cluster: Cluster,
     source: Source,
-    viewer: Annotated[str, typer.Option("--who", help="The principal who must not know the secret.")],
-    secret: Annotated[int, typer.Option("--secret", help="Index of the command that holds the secret.", min=1)],
+    viewer: Annotated[str, typer.Option("--who", help="Principal who must not learn the secret.")],
+    secret: Annotated[int, typer.Option("--secret", help="Index of the command that contains the secret.", min=1)],
     payload: Annotated[
         str | None,
-        typer.Option("--payload", help="Other parameters for that command, a JSON object. Default: its values are changed."),
+        typer.Option(
+            "--payload",
+            help="Replacement parameters for that command, as a JSON object. Default: altered copies of its values.",
+        ),
     ] = None,
     epoch: Epoch = 0,
 ) -> Exit:
-    """Check that a principal could not have learnt a secret.
+    """Check that a secret never leaked to a principal.
 
-    It changes the command with the secret, runs the history again, and compares what the principal got: views, events and
-    answers. If they are equal at every position, byte for byte, they cannot contain the secret. Alarms run if they are set
-    then. Views may read private fields, so they are listed: there the author shows data on purpose.
+    The audit alters the command that contains the secret, replays the history, and compares the views, events and responses
+    that the principal received. If they are byte-identical at every position, they cannot contain the secret. Alarms fire
+    during the replay if they are set at that point. Computed views are listed, because they can read private fields and reveal
+    data on purpose.
 
-    Exit codes: 0 nothing differs. 1 something differs: the first difference is shown. 2 the command has nothing to change.
-    3 no node answers. 4 no such document.
+    Exit codes: 0 no difference. 1 a difference was found (the first is shown). 2 the command has nothing to alter. 3 no node is
+    reachable. 4 no such document.
 
     Example: moot doc audit cards/table --who ben@acme --secret 5
     """
@@ -180,8 +185,8 @@ def audit_(
     if wants_json():
         print_json(_audit_row(exported["document"], found))
         return Exit.DONE if found.hidden else Exit.NO
-    say(f"command {found.changed} said {shortened(found.was)} and says {shortened(found.became)} now", "dim")
-    say(f"computed with full sight: {', '.join(found.views) or 'nothing'}", "dim")
+    say(f"the payload of command {found.changed} was changed from {shortened(found.was)} to {shortened(found.became)}", "dim")
+    say(f"views with access to private fields: {', '.join(found.views) or 'nothing'}", "dim")
     for each in found.repairs:
         say(f"changed by hand at {each.position} by {each.sender}: {shortened(each.reason)}", "yellow")
     if found.unmatched:

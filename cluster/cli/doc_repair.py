@@ -1,6 +1,6 @@
-"""`moot doc repair`, `thaw`: an operator changes the state of a document, or chooses the right replica.
+"""`moot doc repair`, `thaw`: lets an operator patch the state of a document, or choose between diverged replicas.
 
-Each is one command in the document's log.
+Each operation is one command in the document's history.
 """
 
 from __future__ import annotations
@@ -39,45 +39,43 @@ Patch = list[dict[str, Any]]
 def repair(
     cluster: Cluster,
     source: Source,
-    patch: Annotated[
-        str, typer.Option("--patch", help="A JSON Patch of the state: a file, or the operations themselves.")
-    ] = "",
+    patch: Annotated[str, typer.Option("--patch", help="JSON Patch of the state, inline or as a file path.")] = "",
     like: Annotated[
-        str, typer.Option("--like", help="SPACE/KEY: take over the state of this document instead.", metavar="DOCUMENT")
+        str, typer.Option("--like", help="Document (SPACE/KEY) whose state to copy instead.", metavar="DOCUMENT")
     ] = "",
     back_to: Annotated[
         str,
-        typer.Option(
-            "--back-to", help="Take over its own state at this position, INDEX or EPOCH.INDEX, instead.", metavar="POSITION"
-        ),
+        typer.Option("--back-to", help="Earlier position (INDEX or EPOCH.INDEX) to revert to instead.", metavar="POSITION"),
     ] = "",
-    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It is stored in the history.")] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")] = "",
     expect: Annotated[
-        str, typer.Option("--expect-position", help="Change it only if the document is at this position, EPOCH.INDEX.")
+        str, typer.Option("--expect-position", help="Apply the repair only if the document is at this position (EPOCH.INDEX).")
     ] = "",
-    thaw: Annotated[bool, typer.Option("--thaw", help="Also end the freeze that follows aborts or an isolation.")] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Change nothing. Show what would change.")] = False,
+    thaw: Annotated[
+        bool, typer.Option("--thaw", help="Also unfreeze a document that was frozen by aborts or an isolation.")
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without applying them.")] = False,
     who: Who = "",
 ) -> None:
-    """Change the state of a document by hand, with a JSON Patch.
+    """Modify the state of a document manually with a JSON Patch.
 
-    Operations are add, replace, remove, test and splice. Each path begins with a declared field. All operations are applied, or
-    none. The patch is one command in the log: viewers see the change, and `moot doc log` shows who made it and why. No code of
-    the document runs; types and limits are checked as for a handler.
+    The supported operations are add, replace, remove, test and splice, and each path must start with a declared field. The
+    patch is applied atomically as one logged command: viewers see the change, and `moot doc log` shows who made it and why. No
+    document code runs, but types and limits are checked as for a handler.
 
-    With --back-to the patch replaces the fields that differ from an earlier moment, and with --like those that differ from
-    another document. Fields that only one of them has stay, and so do alarms and asks.
+    --back-to replaces the fields that differ from an earlier position, and --like replaces those that differ from another
+    document. Alarms, asks, and fields that exist on only one side are unchanged.
 
-    With --dry-run and --patch you may name a file of `moot doc log --export` instead of a document.
+    With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
 
-    Exit codes: 0 done. 2 wrong command line, or --dry-run found that the patch does not fit. 3 no node answers. 4 refused,
-    nothing changed: the patch does not fit, or the document is at another position. 5 not known: look at moot doc log.
+    Exit codes: 0 success. 2 invalid usage, or the patch does not apply (--dry-run). 3 no node is reachable. 4 rejected, nothing
+    changed: the patch does not apply, or the document is at another position. 5 outcome unknown: check `moot doc log`.
 
     Example: moot doc repair chat/lobby --patch '[{"op": "replace", "path": "/title", "value": "tea"}]' --reason "typo, #12"
     """
     if len([each for each in (patch, like, back_to) if each]) > 1:
-        what = "the new state comes from --patch, --like or --back-to"
-        raise WrongUsage(what, state="nothing was sent", next_step="leave the others out")
+        what = "--patch, --like and --back-to are mutually exclusive"
+        raise WrongUsage(what, state="nothing was sent", next_step="pass only one of them")
     operations = _operations(patch or "[]")
     if not reason.strip():
         raise WrongUsage("a repair needs a reason", state="nothing was sent", next_step="--reason TEXT")
@@ -104,7 +102,7 @@ def repair(
 
 
 def _operations(given: str) -> Patch:
-    """The patch, from a file or from the command line. Raises CommandFailed."""
+    """Read the patch from a file or from the argument itself. Raises CommandFailed."""
     written = given.lstrip().startswith("[")
     what = f"{'the patch' if written else given} is not a JSON array of operations"
     try:
@@ -136,7 +134,7 @@ def _say_tried(document: str, position: Position, changes: Patch) -> None:
 
 
 async def _changes_to(model: DocumentId | Position, places: Sequence[Place], target: DocumentId) -> tuple[Position, Patch]:
-    """The position of a document, and the patch that gives it the state of another one, or its own at an earlier position."""
+    """Return the position of a document, and the patch that gives it the state of another document or an earlier position."""
     if isinstance(model, Position):
         wanted = await _earlier_state(places, target, model)
     else:
@@ -147,7 +145,7 @@ async def _changes_to(model: DocumentId | Position, places: Sequence[Place], tar
 
 
 async def _state(places: Sequence[Place], document: DocumentId) -> tuple[Position, dict[str, Any]]:
-    """The position of a document and its declared fields, private ones too. Raises UnknownDocument."""
+    """Return the position and all declared fields of a document, including private ones. Raises UnknownDocument."""
     ask = await holder_of(places, document)
     found = await ask("InspectDocument", document={"space": document.space, "key": document.key}, with_record=True)
     record = decode_record(found.record)
@@ -158,7 +156,7 @@ async def _state(places: Sequence[Place], document: DocumentId) -> tuple[Positio
 
 
 async def _earlier_state(places: Sequence[Place], document: DocumentId, position: Position) -> dict[str, Any]:
-    """Its declared fields at a position of its history. Raises UnknownDocument."""
+    """Return the declared fields of a document at an earlier position. Raises UnknownDocument."""
     exported = await exported_history(places, document, (position.epoch, position.index), warn)
     with reading():
         _, instance = position_at(exported, position.index, position.epoch)
@@ -170,7 +168,7 @@ def _declared(state: dict[str, Any]) -> dict[str, Any]:
 
 
 def _repaired(cluster: Cluster, target: DocumentId, operations: Patch, order: dict[str, Any], who: str) -> Position:
-    """order: the other fields of the request."""
+    """Submit a repair. `order` holds the remaining request fields."""
     named = {"space": target.space, "key": target.key}
     answer = cluster.ask("RepairDocument", who, document=named, patch=json.dumps(operations).encode(), **order)
     return Position(answer.position.epoch, answer.position.index)
@@ -180,26 +178,26 @@ def _repaired(cluster: Cluster, target: DocumentId, operations: Patch, order: di
 def thaw(
     cluster: Cluster,
     document: Address,
-    node: Annotated[str, typer.Option("--from", help="The node whose replica is right.")],
-    reason: Annotated[str, typer.Option("--reason", help="Why you do it. It is stored in the history.")],
+    node: Annotated[str, typer.Option("--from", help="Node whose replica to keep.")],
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
     who: Who = "",
 ) -> None:
-    """Choose the right replica of a document that is frozen because its replicas differ.
+    """Unfreeze a document whose replicas have diverged, by choosing the replica to keep.
 
-    The document continues with the state of that node, in a later epoch. What only other replicas have is lost. Viewers get the
-    whole view again. First look at the replicas: moot doc divergences, moot doc inspect SPACE/KEY.
+    The document continues from that node's state in a later epoch. Changes that only other replicas have are lost, and viewers
+    receive the full view again. Inspect the replicas first with `moot doc divergences` and `moot doc inspect SPACE/KEY`.
 
-    Exit codes: 0 done. 2 wrong command line. 3 no node answers, or not the chosen one. 4 refused: the document is not frozen;
-    nothing changed. 5 not known: look at moot doc inspect.
+    Exit codes: 0 success. 2 invalid usage. 3 the chosen node or all nodes are unreachable. 4 the document is not frozen;
+    nothing changed. 5 outcome unknown: check `moot doc inspect`.
 
     Example: moot doc thaw chat/lobby --from n2 --reason "n1 and n3 had the old release"
     """
     target = document_of(document)
     position, lost, unasked = run(_thawed(target, node, reason, who, cluster))
     if_json({"document": document, "position": place(position), "from": node, "replaced": lost, "unasked": sorted(unasked)})
-    say(f"{document} goes on at {position} as it was on {node}; replaced: {', '.join(lost) or 'nothing'}")
+    say(f"{document} continues at {position} with the state from {node}; replaced: {', '.join(lost) or 'nothing'}")
     for name, why in unasked.items():
-        say(f"{name} was not asked what it has: {why}", "yellow")
+        say(f"cannot query the replica on {name}: {why}", "yellow")
 
 
 async def _thawed(
@@ -207,7 +205,7 @@ async def _thawed(
 ) -> tuple[Position, list[str], dict[str, str]]:
     """Thaw the document.
 
-    Returns the position, the nodes whose replica was different, and why others could not be asked.
+    Returns the new position, the nodes whose replica differed, and the error for each node that could not be queried.
     """
     named = {"space": target.space, "key": target.key}
     places = await gateways(cluster.places)

@@ -2,8 +2,8 @@
 
     python -m cluster.cli.errors_page > docs/errors.md
 
-The page is made from the classes of cluster/errors.py, the status codes of cluster/gateway/grpc_errors.py and the next steps of
-cluster/cli/output.py, so it cannot contradict them. A test compares the file with what this module prints.
+The page is generated from the error classes in cluster/errors.py, the status codes in cluster/gateway/grpc_errors.py and the
+CLI's next steps, so it cannot contradict them. A test compares the file with the output of this module.
 """
 
 from __future__ import annotations
@@ -39,32 +39,35 @@ of a newer release. For all of them, do what `retryable` and `applied` say.
 This page is printed by `python -m cluster.cli.errors_page`.
 """
 _BRANCHES: Final[dict[type[ClusterError], tuple[str, str]]] = {
-    RetryableError: ("Send the same request again", "send the same again"),
-    RejectedError: ("Change the request", "correct the request"),
-    AnsweredError: ("The command ran and was rolled back", "correct the message, or the document's code"),
-    OutcomeUnknown: ("Find out what happened", ""),
-    OperatorError: ("A person must look at a node", "read the message and the log of the node"),
+    RetryableError: ("Retryable errors", "retry the same request"),
+    RejectedError: ("Rejected requests", "correct the request"),
+    AnsweredError: ("Commands that ran and were rolled back", "correct the message, or the document's code"),
+    OutcomeUnknown: ("Unknown outcome", ""),
+    OperatorError: ("Errors that need an operator", "read the message and the node's log"),
 }
-"""For each branch of the tree of errors: a heading, and the next step of errors that have none of their own."""
+"""For each branch of the error hierarchy: its heading, and the default next step for its errors."""
 
 
 def page() -> str:
-    """docs/errors.md, as Markdown."""
+    """Return docs/errors.md as Markdown."""
     lines = [_HEAD]
     for branch, (title, next_step) in _BRANCHES.items():
         errors = [*_below(branch)] or [branch]
         lines += [f"## {title}", "", *([] if branch in errors else [described(branch)[0], ""])]
-        lines += ["| reason | meaning and details | retry | state changed | gRPC status | next |", "|---|---|---|---|---|---|"]
+        lines += [
+            "| Reason | Meaning and details | Retryable | State changed | gRPC status | Next step |",
+            "|---|---|---|---|---|---|",
+        ]
         lines += [_row(error, next_step) for error in errors]
         lines.append("")
     return "\n".join([*lines, *_of_client(), ""])
 
 
 def _of_client() -> list[str]:
-    """Errors that the Python client raises by itself."""
+    """Return the section on errors that originate in the Python client."""
     found = {error.__name__: error for error in _descendants(ClusterError)}
-    lines = ["## Only in the Python client", "", "These classes are in `moot.client`. Their messages say what to do.", ""]
-    lines += ["| class | meaning and details |", "|---|---|"]
+    lines = ["## Python client errors", "", "These classes exist only in `moot.client`. Their messages explain what to do.", ""]
+    lines += ["| Class | Meaning and details |", "|---|---|"]
     return lines + [_cells(f"`{name}`", _meaning(found[name])) for name in sorted(found.keys() & set(client.__all__))]
 
 
@@ -75,7 +78,7 @@ def _descendants(error: type[ClusterError]) -> Iterator[type[ClusterError]]:
 
 
 def _below(error: type[ClusterError]) -> Iterator[type[ClusterError]]:
-    """The errors of cluster/errors.py that derive from this one. Other modules and authors have further ones."""
+    """Yield the subclasses defined in cluster/errors.py, skipping those of other modules and of authors."""
     for child in error.__subclasses__():
         if child.__module__ == ClusterError.__module__:
             yield child
@@ -103,7 +106,7 @@ def _meaning(error: type[ClusterError]) -> str:
 
 
 def described(error: type[ClusterError]) -> tuple[str, dict[str, str]]:
-    """The default message of an error, and what each of its details means, both from its docstring."""
+    """Parse the docstring of an error into its default message and the meaning of each detail."""
     message, *paragraphs = inspect.cleandoc(error.__doc__ or "").split("\n\n")
     details: dict[str, str] = {}
     for line in "\n".join(paragraphs).splitlines():

@@ -18,7 +18,7 @@ if __name__ == "__main__":
     from cluster.node.node import Node  # noqa: F401
 
     gc.collect()
-    gc.freeze()  # the collector writes to what it looks at, which would end the sharing
+    gc.freeze()  # the garbage collector writes to the objects it visits, which would defeat copy-on-write
     try:
         serve(socket.fromfd(0, socket.AF_UNIX, socket.SOCK_SEQPACKET))
     except BrokenPipeError:

@@ -1,11 +1,11 @@
-"""Groups of commands that import the module of a command when the command is named.
+"""Command groups that import a command's module only when the command is invoked.
 
-This keeps commands fast: a short command spends most of its time on imports, and on a cluster of one machine each node pays for
-them again. `moot node start` must not import what only `moot doc replay` needs.
+A short command spends most of its time on imports, and every node of a local cluster pays that cost again. For example, `moot
+node start` must not import modules that only `moot doc replay` needs.
 
-A command is the function of its name in its module: `restore-fields` is `restore_fields`. Where the module needs that name for
-something else, the function has an underscore at its end: `list_`. To list a command, the help of the group and completion
-import its module, unless the group knows its summary (`Listed`, `Group`).
+A command is implemented by the function of the same name: `restore-fields` by `restore_fields`. If the module needs that name
+for something else, the function has a trailing underscore, as in `list_`. Help and shell completion import a command's module
+to list it, unless the group declares its summary (`Listed`, `Group`).
 
 Invariant: the commands of a group and their order do not depend on what has been imported.
 """
@@ -25,7 +25,10 @@ PACKAGE: Final = "cluster.cli"
 
 
 class Listed(NamedTuple):
-    """A command that can be listed without its module. summary: the first paragraph of its help."""
+    """The declaration of a CLI command that lets the help list it without importing its module.
+
+    summary: the first paragraph of the command's help.
+    """
 
     module: str
     panel: str
@@ -33,8 +36,11 @@ class Listed(NamedTuple):
 
 
 class Group(NamedTuple):
-    """Commands below one name. modules: the names of the commands in each module, with spaces between them. details: the
-    rest of its help. defaults: by command, options that have another default in this group.
+    """The declaration of a group of CLI subcommands.
+
+    modules: the space-separated command names in each module.
+    details: the help text that follows the summary.
+    defaults: for each command, the option defaults that this group overrides.
     """
 
     panel: str
@@ -45,11 +51,11 @@ class Group(NamedTuple):
 
 
 Places = Mapping[str, str | Listed | Group]
-"""Where each command is. A text is a module of this package."""
+"""The declaration of each command. A string is the name of a module in this package."""
 
 
 class _Commands(Mapping[str, Any]):
-    """The commands of a group by name, imported on first use."""
+    """A mapping from names to the commands of a group, which imports each command on first use."""
 
     def __init__(self, places: Places) -> None:
         self._places = places
@@ -90,21 +96,21 @@ def _function(module: str, command: str) -> Any:
 
 
 class _Unopened(TyperCommand):
-    """Stands for a command until it is used."""
+    """A placeholder for a CLI command whose module has not been imported yet."""
 
     def __init__(self, name: str, listed: Listed | Group, commands: Mapping[str, Any]) -> None:
         super().__init__(name, help=listed.summary, rich_help_panel=listed.panel)
         self._commands = commands
 
     def make_context(self, info_name: str | None, args: list[str], parent: Any = None, **extra: Any) -> Any:
-        """See Command. The context belongs to the command itself, which is run then."""
+        """Return the context of the real command, so that Click invokes that command."""
         return self._commands[str(self.name)].make_context(info_name, args, parent, **extra)
 
 
 def lazily(places: Places, other_names: Mapping[str, str] = MappingProxyType({})) -> type[TyperGroup]:
-    """The class of a group that has these commands, for `typer.Typer(cls=...)`.
+    """Return a group class with these commands, for `typer.Typer(cls=...)`.
 
-    other_names: what people may type instead of a command, or of one in a group below. The help does not list these.
+    other_names: aliases for commands or subcommands. The help does not list them.
     """
 
     class LazyGroup(TyperGroup):

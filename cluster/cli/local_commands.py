@@ -40,44 +40,46 @@ REFRESH_S: Final = 1.0
 CONTEXT_VALID_S: Final = 365 * 86_400
 CONTEXT_RENEW_S: Final = 30 * 86_400
 
-NodeName = Annotated[str, typer.Argument(help="Number or id of the node: 1 or n1.", metavar="NODE")]
-Within = Annotated[float, typer.Option("--timeout", help="Seconds to wait until the cluster is healthy.", min=1)]
+NodeName = Annotated[str, typer.Argument(help="Node number or ID, such as 1 or n1.", metavar="NODE")]
+Within = Annotated[float, typer.Option("--timeout", help="Time to wait for the cluster to become healthy, in seconds.", min=1)]
 
 
 @command
 def up(
     nodes: Annotated[
-        int | None, typer.Option("--nodes", help="Nodes of a new cluster (default 3).", min=1, max=NODES_MAX)
+        int | None, typer.Option("--nodes", help="Number of nodes in a new cluster. Default: 3.", min=1, max=NODES_MAX)
     ] = None,
     folder: Folder = DEFAULT_FOLDER,
     detach: Annotated[
-        bool, typer.Option("--detach", help="Return when the cluster is healthy. The nodes keep running.")
+        bool, typer.Option("--detach", help="Return once the cluster is healthy, and leave the nodes running.")
     ] = False,
-    shards: Annotated[int, typer.Option("--shards", help="Shards of a new cluster.", min=1, max=SHARDS_MAX)] = SHARDS_DEFAULT,
+    shards: Annotated[
+        int, typer.Option("--shards", help="Number of shards in a new cluster.", min=1, max=SHARDS_MAX)
+    ] = SHARDS_DEFAULT,
     secure: Annotated[
-        bool, typer.Option("--secure", help="A new cluster in which nodes and users prove who they are, as on real machines.")
+        bool, typer.Option("--secure", help="Create a secure cluster, with TLS and authentication as in production.")
     ] = False,
     dashboard: Annotated[
-        bool, typer.Option("--dashboard/--no-dashboard", help="Offer the page of moot dashboard, but not with --detach.")
+        bool, typer.Option("--dashboard/--no-dashboard", help="Serve the web dashboard. Ignored with --detach.")
     ] = True,
     traces: Annotated[
-        str, typer.Option("--traces", help="Where the nodes that start now export the traces of all calls.", metavar="URL")
+        str, typer.Option("--traces", help="Endpoint to which newly started nodes export traces of all calls.", metavar="URL")
     ] = "",
     timeout: Within = HEALTHY_TIMEOUT_S,
 ) -> None:
-    """Start a cluster on this machine, with the example document types.
+    """Start a local cluster and deploy the example document types.
 
-    If the cluster exists, it starts the nodes that are stopped. It shows the state of the cluster until Ctrl-C, which stops all
-    nodes. The data is kept for the next `moot up`.
+    If the cluster already exists, its stopped nodes are started. The command shows the cluster's status until Ctrl-C, which
+    stops all nodes. Data is kept for the next `moot up`.
 
-    A node that ends because a document's code is stuck is restarted, also with --detach. Without --detach, in the folder of a
-    project, it also runs the functions with @worker, like moot worker --reload.
+    A node that exits because document code is stuck is restarted, even with --detach. In a project directory and without
+    --detach, the command also runs the @worker functions, like `moot worker --reload`.
 
-    With --secure all commands work as before, because they find the cluster's secrets in its folder. Applications use the
-    context file there.
+    With --secure, all commands work unchanged, because they read the secrets from the cluster's directory. Applications use the
+    context file in that directory.
 
-    Exit codes: 0 healthy (and, without --detach, stopped again). 1 not healthy in time. 2 the cluster exists with another
-    number of nodes, or is not secure. 3 another program holds a port of the cluster; nothing was started.
+    Exit codes: 0 the cluster became healthy. 1 it did not become healthy in time. 2 the existing cluster has a different number
+    of nodes, or is not secure. 3 another program uses one of the cluster's ports; nothing was started.
 
     Example: moot up --nodes 3 --detach && moot status
     """
@@ -89,7 +91,7 @@ def up(
         started = [node.node_id for node in local.nodes if local.start(node, flags)]
         for node in local.nodes:
             local.resume(node)
-        note(f"starting {', '.join(started)} ..." if started else "all nodes run already")
+        note(f"starting {', '.join(started)} ..." if started else "all nodes are already running")
         if detach:
             try:
                 deployed = run(_ready(local, timeout))
@@ -109,7 +111,7 @@ def up(
         finally:
             try:
                 note("\nstopping all nodes ...")
-            finally:  # `note` fails if the reader of our output has ended before us
+            finally:  # `note` fails if the reader of the output has exited
                 stop_supervisor(local)
                 local.stop_all()
 
@@ -124,13 +126,13 @@ def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], pa
 def _made(folder: Path, nodes: int | None, shards: int, secure: bool, near: int) -> LocalCluster:
     folder = folder.absolute()
     if not (folder / "cluster.json").exists():
-        with contextlib.suppress(ClusterExists):  # another `moot up` has made it meanwhile
+        with contextlib.suppress(ClusterExists):  # a concurrent `moot up` created it
             return LocalCluster.create(folder, nodes or 3, shards=shards, near=near, http=True, secure=secure)
     local = LocalCluster.open(folder)
     local.keep_private()
     if secure and not local.secure:
         raise WrongUsage(
-            f"{folder} holds a plain cluster, and a cluster is plain or secure from its beginning",
+            f"{folder} holds a plain cluster, which cannot be converted to a secure one",
             state="nothing was started",
             next_step="start another cluster elsewhere with --data DIR",
         )
@@ -138,7 +140,7 @@ def _made(folder: Path, nodes: int | None, shards: int, secure: bool, near: int)
         raise WrongUsage(
             f"{folder} holds a cluster of {counted(len(local.nodes), 'node')}, not {nodes}",
             state="nothing was started",
-            next_step="leave out --nodes, or start another cluster elsewhere with --data DIR",
+            next_step="omit --nodes, or start another cluster elsewhere with --data DIR",
         )
     return local
 
@@ -152,9 +154,7 @@ async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
 
 
 async def _write_context(local: LocalCluster, client: Client) -> None:
-    """Write the file by which applications reach the cluster, unless it has the present certificate, and a token that is valid
-    for long enough.
-    """
+    """Write the context file for applications, unless the existing one has the current certificate and a long-lived token."""
     from cluster.client.context_file import Context, ContextInvalid
     from cluster.client.credentials import claims_of
     from cluster.local.node_secrets import FolderSecrets
@@ -176,7 +176,7 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
 
 
 def _pages(local: LocalCluster, node: LocalNode) -> str:
-    """Where browsers find documents. At the port for clients, if they need no TLS there: its pages outlive the node."""
+    """Return the base URL of document pages. A plain cluster uses the client port, whose pages survive the node's failure."""
     return node.url if local.secure else node.url and f"http://{node.address}"
 
 
@@ -202,7 +202,7 @@ def _described(local: LocalCluster) -> dict[str, Any]:
 def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
     shown = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
     for node in local.nodes:
-        http = (node.url or "off",) if local.secure else ()  # elsewhere the gateway serves it too
+        http = (node.url or "off",) if local.secure else ()  # in a plain cluster, the gateway port also serves HTTP
         shown.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
     out.print(shown)
     elsewhere = f"export MOOT_CLUSTER={_short(local.folder)} lets commands find it"
@@ -222,7 +222,7 @@ def _short(path: Path) -> str:
 
 
 async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
-    """Show the state of the cluster until Ctrl-C or SIGTERM, here and on a page."""
+    """Show the cluster's status in the terminal and serve the dashboard until Ctrl-C or SIGTERM."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -255,11 +255,12 @@ async def _pause(stop: asyncio.Event) -> None:
 
 @command
 def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
-    """Stop all nodes of the cluster on this machine.
+    """Stop all nodes of the local cluster.
 
-    The data is kept for the next `moot up`.
+    Data is kept for the next `moot up`.
 
-    Exit codes: 0 all stopped by themselves, or none was running. 1 one had to be killed, which loses nothing. 2 no cluster.
+    Exit codes: 0 all nodes stopped gracefully, or none was running. 1 a node had to be killed, which loses no data. 2 no local
+    cluster.
 
     Example: moot down
     """
@@ -277,7 +278,7 @@ def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
 
 @command
 def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
-    """Kill a node (SIGKILL), as a crash would.
+    """Kill a node (SIGKILL) to simulate a crash.
 
     Exit codes: 0 killed. 1 it was not running. 2 no such node.
 
@@ -290,9 +291,9 @@ def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
 
 @command
 def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
-    """Make a node hang (SIGSTOP): its connections stay open and it does not answer.
+    """Pause a node (SIGSTOP) to simulate a hang: its connections stay open, but it does not respond.
 
-    `moot restart` resumes it.
+    `moot restart` resumes the node.
 
     Exit codes: 0 paused. 1 it was not running. 2 no such node.
 
@@ -300,7 +301,7 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "paused", local.pause(node), f"moot restart {node.number} lets it go on")
+    return _told(local, node, "paused", local.pause(node), f"moot restart {node.number} resumes it")
 
 
 def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
@@ -314,12 +315,12 @@ def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str
 
 @command
 def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = HEALTHY_TIMEOUT_S) -> None:
-    """Restart a node, or start it if it is stopped, or resume it if it is paused.
+    """Restart a running node, start a stopped node, or resume a paused node.
 
-    It returns when the other nodes believe that the node is alive.
+    The command returns when the other nodes consider the node alive.
 
-    Exit codes: 0 it is back. 1 not in time. 2 no such node. 3 another program holds its port. 6 it exited again: its log says
-    why.
+    Exit codes: 0 the node rejoined. 1 timed out. 2 no such node. 3 another program uses its port. 6 the node exited again; see
+    its log.
 
     Example: moot restart 1
     """
@@ -330,7 +331,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = H
     if before == "paused":
         local.resume(node)
     else:
-        require_supported_python()  # before the node is stopped
+        require_supported_python()  # check before stopping the node
         local.stop(node)
         local.start(node)
     try:
@@ -343,7 +344,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = H
 
 
 async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
-    """Wait until all running nodes believe that this node is alive."""
+    """Wait until all running nodes consider this node alive."""
     deadline = time.monotonic() + timeout_s
     way = way_of_local(local)
     others = [way.at(each.address) for each in local.nodes if local.state(each) == "running"]
@@ -351,7 +352,7 @@ async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
         if local.process(node) is None:
             raise CommandFailed(
                 exited(local) or f"{node.node_id} exited",
-                state="the other nodes go on",
+                state="the other nodes are still running",
                 next_step=f"read {local.log_path(node)}",
                 code=Exit.OPERATOR,
                 reason="NODE_EXITED",
@@ -367,8 +368,8 @@ async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
             return
         if time.monotonic() >= deadline:
             raise CommandFailed(
-                f"{node.node_id} does not take part after {timeout_s:.0f} s",
-                state="its process runs",
+                f"{node.node_id} has not rejoined the cluster after {timeout_s:.0f} s",
+                state="its process is running",
                 next_step=f"moot status; read {local.log_path(node)}",
                 reason="NOT_HEALTHY",
             )

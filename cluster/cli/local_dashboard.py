@@ -1,6 +1,6 @@
-"""The dashboard of `moot up`. Its address is open from the beginning, and its process starts when somebody looks.
+"""The dashboard of `moot up`, which is started on demand by socket activation.
 
-So whoever never looks pays for one socket. It ends with `moot up`.
+An unused dashboard therefore costs only a socket. It exits with `moot up`.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from cluster.local.local_cluster import LocalCluster, environment_of_children
 from cluster.other_name import PACKAGE
 
 PAUSE_S = 1.0
-"""Before it is started again after it has ended."""
+"""The delay before the dashboard process may be restarted."""
 
 
 class LocalDashboard:
-    """url: the address of the page."""
+    """A listening socket that starts the dashboard process for a local cluster on the first connection.
+
+    url: the URL of the dashboard.
+    """
 
     def __init__(self, local: LocalCluster) -> None:
         self._folder = local.folder
@@ -31,7 +34,7 @@ class LocalDashboard:
 
     @contextlib.asynccontextmanager
     async def offered(self) -> AsyncIterator[None]:
-        """Whoever opens the address meanwhile gets the page."""
+        """Serve the dashboard on demand while the block runs."""
         serving = asyncio.create_task(self._serve())
         try:
             yield
@@ -62,7 +65,7 @@ class LocalDashboard:
             await asyncio.sleep(PAUSE_S)
 
     async def _called(self) -> None:
-        """Wait for a connection, and leave it to the process that serves it."""
+        """Wait for an incoming connection without accepting it, so that the dashboard process can."""
         loop = asyncio.get_running_loop()
         called = asyncio.Event()
         loop.add_reader(self._listening, called.set)

@@ -1,9 +1,10 @@
-"""Restarts the nodes of `moot up` that were ended because author code was stuck, as a service manager would.
+"""Restarts the nodes of `moot up` that exited because author code was stuck, as a service manager would.
 
-Nodes that ended in any other way stay down: `moot kill` must keep its effect.
+Nodes that exited for any other reason stay down, so that `moot kill` keeps its effect.
 
-`moot up` does this itself. `moot up --detach` leaves it to a process of its own, whose stdin is the locked file
-FOLDER/supervisor. The lock allows one such process for a folder. It ends when the file is deleted or no node runs any more.
+`moot up` supervises the nodes itself. `moot up --detach` starts a separate process, whose stdin is the locked file
+FOLDER/supervisor. The lock allows one supervisor per cluster. The supervisor exits when the file is deleted or no node is
+running.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ LOOK_S: Final = 0.25
 
 
 def was_stuck(local: LocalCluster, node: LocalNode) -> bool:
-    """Whether the kernel or the watchdog has ended the node's last process."""
+    """Whether the kernel or the watchdog killed the node's last process."""
     if local.process(node) is not None:
         return False
     if (code := local.exit_code(node)) is not None:
         return code in (-STUCK_SIGNAL, WATCHDOG_EXIT_CODE)
-    stack = local.data_path(node) / STACK_FILE  # another command has started the process, so its exit code is unknown
+    stack = local.data_path(node) / STACK_FILE  # another command started the process, so its exit code is unknown
     return stack.exists() and stack.stat().st_size > 0
 
 
@@ -49,7 +50,7 @@ def restart_stuck(local: LocalCluster) -> list[LocalNode]:
     local.refresh()
     restarted = []
     for node in list(local.nodes):
-        with contextlib.suppress(AddressTaken):  # the status shows that the node is down
+        with contextlib.suppress(AddressTaken):  # the status will show that the node is down
             if was_stuck(local, node) and local.start(node):
                 restarted.append(node)
     return restarted
@@ -74,7 +75,7 @@ async def supervised(local: LocalCluster, restarted: Callable[[LocalNode], None]
 
 
 def start_supervisor(local: LocalCluster) -> None:
-    """Start a process that restarts stuck nodes after this command has ended, unless one runs."""
+    """Start a detached supervisor process, unless one is already running."""
     with open(local.folder / SUPERVISOR_FILE, "ab", opener=private) as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -85,17 +86,17 @@ def start_supervisor(local: LocalCluster) -> None:
         process = subprocess.Popen(
             command, cwd="/", env=environment_of_children(), stdin=lock, stdout=nowhere, stderr=nowhere, start_new_session=True
         )
-    process.returncode = 0  # it is meant to outlive this object, which would warn of that
+    process.returncode = 0  # suppress Popen's warning: the process is meant to outlive this object
 
 
 def resume_supervisor(local: LocalCluster) -> None:
-    """Start the process again if it has ended only because no node was running."""
+    """Restart the supervisor if it exited only because no node was running."""
     if (local.folder / SUPERVISOR_FILE).exists():
         start_supervisor(local)
 
 
 def stop_supervisor(local: LocalCluster) -> None:
-    """End that process, and wait until it can start no node any more."""
+    """Stop the supervisor, and wait until it can no longer start a node."""
     path = local.folder / SUPERVISOR_FILE
     with contextlib.suppress(FileNotFoundError), open(path, "r+b") as lock:
         path.unlink()

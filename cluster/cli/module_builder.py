@@ -1,6 +1,6 @@
-"""Builds a document in WebAssembly or TypeScript whenever its source is saved, for `moot dev`.
+"""Rebuilds a WebAssembly or TypeScript document for `moot dev` whenever its source is saved.
 
-A process of its own does it. Documents go on with the module before until it has ended.
+The build runs in a child process. Documents keep using the previous module until it finishes.
 """
 
 from __future__ import annotations
@@ -29,20 +29,22 @@ from cluster.web.development_node import DevelopmentNode
 
 HEADERS: Final = ".h"
 TOGETHER_NS: Final = 2_000_000_000
-"""The files of a checkout or of a new project are written within so long, in any order."""
+"""The tolerance for comparing modification times: a checkout or a new project writes its files in any order."""
 
 
 class ModuleBuilder:
-    """Deploys the author's files to a node, as that would itself, but builds their module first.
+    """A file watcher for `moot dev` that compiles the author's source before the development node deploys it.
 
-    told: called with a line about each build. Leaving ends a compiler that runs.
+    Exiting the context manager kills a running compiler.
+
+    told: called with a status line about each build.
     """
 
     def __init__(self, node: DevelopmentNode, told: Callable[[str], None]) -> None:
         self._node = node
         self._told = told
         self._built: dict[Path, int] | None = None
-        """The source of the last build. See `_Source.saved`."""
+        """The modification times of the sources at the last build, as in `_Source.saved`."""
         self._building: subprocess.Popen[bytes] | None = None
         self._failure = ""
 
@@ -57,7 +59,7 @@ class ModuleBuilder:
         self._output.close()
 
     def look_at_files(self, *, wait: bool = False) -> bool:
-        """See DevelopmentNode. While the module is built, nothing is deployed. wait: until it is built."""
+        """Like `DevelopmentNode.look_at_files`, but deploys nothing during a build. With `wait`, block until the build ends."""
         if self._building is None:
             self._build_if_saved()
         built = self._building is not None
@@ -66,10 +68,10 @@ class ModuleBuilder:
             if code is None:
                 return False
             self._building = None
-            # A module that is refused was built. The node says why it is refused.
+            # A rejected module was still built, and the node reports why it is rejected.
             self._failure = "" if code in (Exit.DONE, Exit.REFUSED) else self._errors() or f"the build ended with {code}"
             if self._failure and not self._node.saves:
-                self._node.look_at_files()  # begin with the module that is there
+                self._node.look_at_files()  # start with the existing module
         if self._failure:
             return self._node.refuse(self._failure)
         is_new = self._node.look_at_files()
@@ -85,7 +87,7 @@ class ModuleBuilder:
         try:
             source = _source_of(self._node.path)
         except (ClusterError, CommandFailed, OSError) as error:
-            # There is nothing to build. The node says what else is wrong, but it knows no compilers.
+            # Nothing can be built. The node reports all other problems, but it does not know about compilers.
             self._failure, self._built = str(error) if is_typescript(self._node.path) else "", {}
             return
         if source is None:
@@ -104,13 +106,15 @@ class ModuleBuilder:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=self._output,
-            start_new_session=True,  # a compiler can have processes of its own
+            start_new_session=True,  # a compiler can start child processes
         )
 
 
 class _Source(NamedTuple):
-    """What is built. command: builds it. saved: when each file was saved, in nanoseconds; a source may include others beside it
-    and below. product: what the command writes, if that is slow or needs a compiler that not everybody has.
+    """The source files of a compiled document, and the command that builds them.
+
+    saved: the modification time of each file in nanoseconds, including sibling and nested files that the source may include.
+    product: the build output, if building is slow or needs a compiler that may not be installed.
     """
 
     name: str
@@ -119,14 +123,17 @@ class _Source(NamedTuple):
     product: Path | None = None
 
     def looks_built(self) -> bool:
-        """By the times of the files, which may be wrong: a file that comes back from a backup has its old one."""
+        """Whether the output seems up to date by modification time. This can be wrong for a file restored from a backup."""
         if self.product is None or not self.product.is_file():
             return False
         return self.product.stat().st_mtime_ns + TOGETHER_NS >= max(self.saved.values(), default=0)
 
 
 def _source_of(path: Path) -> _Source | None:
-    """The source of the document at a path. None if it needs no building. Raises ClusterError, CommandFailed or OSError."""
+    """Return the source of the document at a path, or None if it needs no build.
+
+    Raises ClusterError, CommandFailed, OSError.
+    """
     typescript = source_in_typescript(path)
     if typescript is not None:
         return _Source(typescript.name, typescript_command(path), saved_files(path))

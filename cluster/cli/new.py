@@ -1,4 +1,4 @@
-"""`moot new`: makes a small project with a document type that works, and its tests."""
+"""`moot new`: creates a small project with a working document type and its tests."""
 
 from __future__ import annotations
 
@@ -28,27 +28,29 @@ from cluster.shardmap.map import SYSTEM_SPACE
 
 NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,62}\Z")
 IGNORED: Final = "__pycache__/\n.venv/\n.moot/\n"
-"""What git leaves out of a project. `moot up` keeps data and secrets in the last one."""
+"""The .gitignore of a new project. `moot up` stores data and secrets in .moot/."""
 PAGE_IGNORED: Final = "node_modules/\n**/static/*\n!**/static/index.html\n"
-"""The same for a page that is built. A document with `page=` needs that file."""
+"""Additional entries for a project with a built page. A document with `page=` needs index.html to exist."""
 TYPESCRIPT_IGNORED: Final = "node_modules/\nbuild/\n"
 
 
 @command
 def new(
     name: Annotated[str, typer.Argument(help="Name of the directory, the module and the space.", metavar="NAME")],
-    template: Annotated[Template, typer.Option("--template", help="The document type to begin with.")] = Template.COUNTER,
+    template: Annotated[Template, typer.Option("--template", help="Document type to start from.")] = Template.COUNTER,
     lang: Annotated[
         Language,
-        typer.Option("--lang", help="What it is written in. All but python run in a sandbox, and begin with a counter."),
+        typer.Option(
+            "--lang", help="Implementation language. All except python run in a sandbox and support only the counter template."
+        ),
     ] = Language.PYTHON,
 ) -> Exit:
-    """Make a new project with a document type that works.
+    """Create a project with a working document type.
 
-    The directory has the code, tests that pass and a README. Documents in TypeScript also have a page. With the template web
-    one in Python has a page in TypeScript, which Vite serves and builds.
+    The new directory contains the code, passing tests and a README. TypeScript projects also include a web page. The web
+    template pairs a Python document with a TypeScript page that Vite serves and builds.
 
-    Exit codes: 0 made. 2 the name cannot be used, or a directory of this name has something in it; nothing was changed.
+    Exit codes: 0 created. 2 invalid name, or a non-empty directory with this name exists; nothing changed.
 
     Example: moot new duel --template game; moot new tally --lang rust; moot wasm new tally
     """
@@ -56,20 +58,21 @@ def new(
     if lang in GUESTS and name == "moot":
         raise _refused("moot is the name of the guest library", "choose another name")
     if lang is not Language.PYTHON and template is not Template.COUNTER:
-        raise _refused(f"there is no {template} in {lang}", "leave out --template, or --lang")
+        raise _refused(f"the template {template} is not available in {lang}", "omit --template or --lang")
     folder = Path(name)
     if lang is Language.TYPESCRIPT:
         files = typescript_files(name)
     else:
         files = guest_files(name, lang) if lang in GUESTS else project_files(name, template)
     try:
-        is_free = folder.is_dir() and all(each.name.startswith(".") for each in folder.iterdir())  # after `git init`, say
+        # for example after `git init`
+        is_free = folder.is_dir() and all(each.name.startswith(".") for each in folder.iterdir())
         folder.mkdir(exist_ok=is_free)
         _write_all(folder, files)
     except FileExistsError:
-        raise _refused(f"{name} exists already", "choose another name, or an empty directory") from None
+        raise _refused(f"{name} already exists", "choose another name, or an empty directory") from None
     except OSError as error:
-        raise _refused(f"cannot make {name}: {error.strerror}", "go where you may write, and where there is room") from None
+        raise _refused(f"cannot create {name}: {error.strerror}", "use a writable directory with free space") from None
     if not (folder / ".gitignore").exists():
         more = PAGE_IGNORED if template is Template.WEB else TYPESCRIPT_IGNORED if lang is Language.TYPESCRIPT else ""
         (folder / ".gitignore").write_text(IGNORED + more)
@@ -87,7 +90,7 @@ def new(
 
 
 def _write_all(folder: Path, files: dict[str, bytes]) -> None:
-    """Write all or none into a folder that has none: half a project would be in the way of the next try. Raises OSError."""
+    """Write all files or none, because a partial project would block the next attempt. Raises OSError."""
     try:
         for path, content in files.items():
             (folder / path).parent.mkdir(parents=True, exist_ok=True)
@@ -103,13 +106,13 @@ def _write_all(folder: Path, files: dict[str, bytes]) -> None:
 
 def _check(name: str, template: Template) -> None:
     if not NAME.match(name):
-        raise _refused(f"{name!r} cannot name a module and a space", "use a-z, 0-9 and _, beginning with a letter")
+        raise _refused(f"{name!r} is not a valid module and space name", "use a-z, 0-9 and _, beginning with a letter")
     cls = class_of(name)
     taken = name in sys.stdlib_module_names or name in ("moot", "cluster", "chaos", "tests", "pytest", SYSTEM_SPACE)
     if taken or keyword.iskeyword(name) or keyword.iskeyword(cls):
-        raise _refused(f"{name} is a name that Python or Moot uses itself", "choose another name")
+        raise _refused(f"the name {name} is reserved by Python or Moot", "choose another name")
     if cls != "Template" and f"class {cls}(" in template_text(template.document):
-        raise _refused(f"the template {template} has a class {cls} already", "choose another name")
+        raise _refused(f"the template {template} already has a class {cls}", "choose another name")
 
 
 def _refused(what: str, next_step: str) -> CommandFailed:

@@ -1,4 +1,4 @@
-"""`moot node start`: runs one node in the foreground, as containers and service managers do."""
+"""`moot node start`: runs one node in the foreground, for containers and service managers."""
 
 from __future__ import annotations
 
@@ -22,52 +22,50 @@ def start(
         list[str] | None,
         typer.Option(
             "--join",
-            help="Join a running cluster: HOST:PEER_PORT of any of its nodes; repeat it to name several.",
+            help="Peer address of any node of the cluster to join. Can be repeated.",
             metavar="HOST:PEER_PORT",
         ),
     ] = None,
-    init: Annotated[bool, typer.Option("--init", help="Start a new cluster with only this node.")] = False,
+    init: Annotated[bool, typer.Option("--init", help="Bootstrap a new single-node cluster.")] = False,
     secure: Annotated[
-        bool, typer.Option("--secure", help="With --init: make the cluster secure also if only this machine reaches it.")
+        bool, typer.Option("--secure", help="With --init, create a secure cluster even if only this machine can reach it.")
     ] = False,
     invitation: Annotated[
         str | None,
         typer.Option(
             "--invitation",
-            help="With --join: what `moot node invite` printed, or a file that has it; - reads it from stdin.",
+            help="Join token from `moot node invite`, a file that contains it, or - for stdin. Use with --join.",
             metavar="-|FILE",
         ),
     ] = None,
     tied: Annotated[
         bool,
-        typer.Option(
-            "--until-stdin-closes", help="Stop when stdin ends, that is, when the process that started the node ends."
-        ),
+        typer.Option("--until-stdin-closes", help="Stop when stdin closes, for example when the parent process exits."),
     ] = False,
     *,
     flags: dict[str, Any],
 ) -> None:
-    """Run one node until it is told to stop (SIGTERM, SIGINT).
+    """Run a node in the foreground until SIGTERM or SIGINT.
 
-    At the first start, with an empty data directory, name the cluster of the node in exactly one of these ways:
+    On the first start, with an empty data directory, specify the node's cluster in exactly one of these ways:
 
-    - --join: join a running cluster. The node asks the named nodes until one answers. It starts without replicas and gets some
-      when the cluster moves them. A secure cluster wants an --invitation, or the same secrets_file.
-    - initial_nodes in moot.toml, the same list on all nodes: start a new cluster of these nodes.
-    - --init: start a new cluster with only this node. If other machines can reach it, the cluster is secure.
+    - --join: join a running cluster. The node tries the given nodes until one responds. It starts without replicas and receives
+      some through rebalancing. A secure cluster requires an --invitation or the same secrets_file.
+    - initial_nodes in moot.toml, identical on all nodes: bootstrap a new cluster of these nodes.
+    - --init: bootstrap a new single-node cluster. The cluster is secure if other machines can reach the node.
 
-    Later starts need none of them, because the data directory stores the cluster and its nodes. The address of a node may
-    change between two starts. A node whose data directory was emptied is a new node and needs a new name.
+    Later starts need none of these, because the data directory records the cluster and its nodes. A node's address may change
+    between starts. A node whose data directory was wiped is a new node and needs a new name.
 
-    Settings come from flags, then from environment variables MOOT_*, then from the file. Logs go to stderr. A node that is told
-    to stop first transfers its leaderships, for at most 2 s.
+    Flags take precedence over MOOT_* environment variables, which take precedence over the file. Logs go to stderr. On
+    shutdown, the node spends up to 2 s transferring its leaderships.
 
-    A node whose disk has no room at all waits, and begins again by itself when there is some.
+    If the disk is completely full, the node waits and restarts automatically when space is available.
 
-    Exit codes: 0 it was told to stop. 2 the configuration is wrong or this Python is not supported, nothing was opened. 3 an
-    address is taken. 6 it cannot continue and a person must look at it; its disk was not changed. Reasons are: a failed fsync,
-    a damaged or lost log, a directory of another cluster, a name that another directory has, a removed node, a wrong clock, an
-    invitation that is not valid. 86, 87: the test hook or the watchdog ended it while a command ran.
+    Exit codes: 0 graceful shutdown. 2 invalid configuration or unsupported Python version; nothing was opened. 3 an address is
+    in use. 6 the node needs operator intervention and left its disk unchanged: a failed fsync, a corrupt or lost log, a
+    directory of another cluster, a name used by another directory, a removed node, a wrong clock, or an invalid invitation. 86,
+    87: the test hook or the watchdog stopped the node during a command.
 
     Example: moot node start --config n4.toml --join 10.0.0.1:7401 --join 10.0.0.2:7401
     """
@@ -75,7 +73,7 @@ def start(
     from cluster.cli.node_process import run_node  # imports the storage engine
 
     if secure and not init:
-        raise WrongUsage("--secure belongs to --init; with initial_nodes, all nodes get the same secrets_file")
+        raise WrongUsage("--secure requires --init; with initial_nodes, give all nodes the same secrets_file instead")
     begins = ("secure" if secure else "on") if init else None
     flags |= {"join": ",".join(join) if join else None, "init": begins, "invitation": invitation}
     run_node(load(config, os.environ, flags), tied=tied)

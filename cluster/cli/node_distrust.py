@@ -1,4 +1,4 @@
-"""`moot node distrust`: shuts out a node that was stolen."""
+"""`moot node distrust`: fences a compromised node."""
 
 from __future__ import annotations
 
@@ -14,17 +14,16 @@ from cluster.overview.words import moment
 
 @changing("moot access changes")
 def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
-    """Shut out a node of a secure cluster that was stolen, or whose disk or backup was.
+    """Fence a compromised node of a secure cluster, for example after its machine, disk or backup was stolen.
 
-    The others do not talk to it any more, and get new secrets at once. Tokens that the cluster has signed, the files of all
-    clients and open invitations are worth nothing from then on. The replicas of the node move to other nodes, and then it is
-    removed. This cannot be undone.
+    The other nodes stop communicating with it and rotate their secrets immediately. All cluster-signed tokens, client context
+    files and unused invitations become invalid. The node's replicas move to other nodes, and then the node is removed. This
+    cannot be undone.
 
-    It prints what happened in the last 30 days: roles, nodes or code that you do not know may be a door that the thief has left
-    open.
+    The command prints the changes of the last 30 days. Review them: an unfamiliar role, node or deployment may be a backdoor.
 
-    Exit codes: 0 done. 1 done, but some nodes do not have the new secrets yet. 2 the command line is wrong. 3 no other node
-    answers. 4 refused, nothing changed: a shard had no majority without the node. 5 the outcome is not known.
+    Exit codes: 0 success. 1 fenced, but some nodes do not have the new secrets yet. 2 invalid usage. 3 no other node is
+    reachable. 4 rejected, nothing changed: a shard would lose its quorum. 5 outcome unknown.
 
     Example: moot node distrust n3 --reason "stolen from the car"
     """
@@ -32,9 +31,9 @@ def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     cluster.forget([node])
     lacking = list(answer.nodes_lacking)
     if_json({"node": node, **row_of(answer)})
-    say(f"{node} is shut out, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} was shut out already")
+    say(f"{node} is fenced, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} is already fenced")
     say_lacking(lacking)
-    shown = table("at", "by", "what", "why", title="Do you know all of this?")
+    shown = table("at", "by", "what", "why", title="Do you recognize all of these changes?")
     for each in answer.recent:
         shown.add(moment(each.at_ms), each.by, each.what, each.reason)
     out.print(shown)

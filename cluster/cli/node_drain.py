@@ -23,21 +23,21 @@ from cluster.v1 import admin_pb2
 LOOK_EVERY_S: Final = 0.5
 LOOK_TIMEOUT_S: Final = 2.0
 ASK_TIMEOUT_S: Final = 30.0
-NodeName = Annotated[str, typer.Argument(help="The node's name, as `moot nodes` shows it.", metavar="NODE")]
+NodeName = Annotated[str, typer.Argument(help="Node name, as shown by `moot nodes`.", metavar="NODE")]
 
 
 async def _ask(addresses: list[Place], node: str, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
-    """The standing of a node as --json shows it, after the change."""
+    """Change a node's membership state (`standing`), and return the result as a --json row."""
     looks = dry_run or standing == admin_pb2.NODE_STANDING_UNSPECIFIED
     fields = {"node_id": node, "standing": standing, "dry_run": dry_run}
     return row_of(await ask_until_answered(addresses, "ChangeStanding", looks=looks, **fields))
 
 
 async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool = False, **fields: Any) -> Any:
-    """The answer of the first node that answers. Asks again while a leader is elected. Raises ClusterError, CommandFailed.
+    """Return the first response from any node, retrying during leader elections. Raises ClusterError and CommandFailed.
 
-    looks: the call changes nothing, so it is also made again if its answer was lost. A change is not, so its answer is awaited
-    for longer than an election takes.
+    looks: the call is read-only, so it is also retried if its response is lost. A write is not retried in that case, so its
+    timeout is longer than an election.
     """
     deadline = time.monotonic() + ASK_TIMEOUT_S
     last: ClusterError | None = None
@@ -46,51 +46,52 @@ async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool
             try:
                 return await ask_one(address, method, timeout_s=LOOK_TIMEOUT_S if looks else CHANGE_TIMEOUT_S, **fields)
             except (RetryableError, OutcomeUnknown) as error:
-                await check_quorum(SYSTEM_SHARD, addresses)  # its leader decides
+                await check_quorum(SYSTEM_SHARD, addresses)  # the call needs the system shard's leader
                 if isinstance(error, OutcomeUnknown) and not looks:
                     raise
                 last = error
         await asyncio.sleep(LOOK_EVERY_S)
     assert last is not None, "at least one node was asked"
     raise Unreachable(
-        f"not answered within {ASK_TIMEOUT_S:.0f} s: {last.message}", "look: moot status; or name a node that runs: --address"
+        f"no response within {ASK_TIMEOUT_S:.0f} s: {last.message}",
+        "check moot status, or select a running node with --address",
     )
 
 
 async def _others_first(addresses: list[Place], node: str) -> list[Place]:
-    """All nodes that answer, this one last: its process ends as soon as it is removed, and then only the others can tell."""
+    """Return the reachable nodes with this node last: it exits once it is removed, so only the others can confirm that."""
     try:
         answers = await first_answers([*(await gateways(addresses)).values()])
     except ClusterError:
-        return addresses  # the next call says what is wrong
+        return addresses  # the next call will report the error
     names = {place: status.node_id for place, status in answers.items() if not isinstance(status, ClusterError)}
     return sorted(names, key=lambda place: names[place] == node) or addresses
 
 
 def _show_blockers(row: dict[str, Any]) -> None:
-    shown = table(">shard", "would lack", "why")
+    shown = table(">shard", "would be missing", "why")
     for each in row["blockers"]:
         shown.add(each["shard"], each["lacks"], each["why"])
     out.print(shown)
 
 
 def refused(row: dict[str, Any], what: str) -> Exit:
-    """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless the output is JSON."""
+    """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless --json is set."""
     if wants_json():
         print_json({**row, "done": False})
         return Exit.REFUSED
     _show_blockers(row)
     raise Refused(
-        f"{row['node']} cannot {what}: {numbers([each['shard'] for each in row['blockers']])} would lack something",
+        f"{row['node']} cannot {what}: blocked by {numbers([each['shard'] for each in row['blockers']])}",
         next_step="add a node (moot node start --join), start what is down, or undo the drain of another node",
         reason="BLOCKED",
     )
 
 
 async def until_left(addresses: list[Place], node: str, key: str, timeout_s: float) -> dict[str, Any]:
-    """Wait until the node has no leaderships (or replicas) left.
+    """Wait until the node has no leaderships or no replicas left, printing the remainder whenever it changes.
 
-    Prints what is left whenever it changes. key: which of them.
+    key: "shards_led" or "shards_held".
     """
     deadline, told = time.monotonic() + timeout_s, ""
     while True:
@@ -112,18 +113,20 @@ def drain(
     cluster: Cluster,
     node: NodeName,
     undo: Annotated[
-        bool, typer.Option("--undo", help="End the drain: the node may lead shards and get replicas again.")
+        bool, typer.Option("--undo", help="End the drain, so that the node can lead shards and receive replicas again.")
     ] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait until the node leads no shard.", min=0)] = 60.0,
+    timeout: Annotated[
+        float, typer.Option("--timeout", help="Time to wait until the node leads no shard, in seconds.", min=0)
+    ] = 60.0,
 ) -> Exit:
-    """Move all leaderships away from a node, before maintenance or because the node has problems.
+    """Move all leaderships off a node, before maintenance or because the node is unhealthy.
 
-    The leaderships move to other voters, a few at a time, while clients continue. The node keeps its replicas and gets no new
-    ones. It stays drained, also after a restart, until --undo. A node that you only restart needs no drain: it transfers its
-    leaderships when it is told to stop.
+    Leaderships move to other voters a few at a time, without interrupting clients. The node keeps its replicas but receives no
+    new ones. It stays drained, even across restarts, until you pass --undo. A simple restart needs no drain, because a node
+    transfers its leaderships on shutdown.
 
-    Exit codes: 0 it leads no shard, or is active again. 1 it still leads shards: run it again to continue waiting. 3 no node
-    answers, or shard 0 has no leader. 4 refused: a shard would have no possible leader; nothing changed.
+    Exit codes: 0 the node leads no shard, or is active again. 1 it still leads shards: run the command again to keep waiting. 3
+    no node is reachable, or shard 0 has no leader. 4 rejected, nothing changed: a shard would have no eligible leader.
 
     Example: moot node drain n2 && ssh n2 reboot
     """
@@ -148,7 +151,7 @@ def drain(
         say(_told(row, dry_run=False, cancel=False))
     elif row["done"]:
         kept = counted(len(row["shards_held"]), "replica")
-        say(f"{node} is drained: it leads nothing and keeps {kept}; --undo takes it back")
+        say(f"{node} is drained: it leads no shard and keeps {kept}; --undo reverts this")
     return Exit.DONE if row["done"] else Exit.NO
 
 
@@ -156,21 +159,22 @@ def drain(
 def decommission(
     cluster: Cluster,
     node: NodeName,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would prevent it.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check for blockers.")] = False,
     status: Annotated[bool, typer.Option("--status", help="Only show the progress.")] = False,
     cancel: Annotated[
-        bool, typer.Option("--cancel", help="Keep the node in the cluster. It may lead shards and get replicas again.")
+        bool,
+        typer.Option("--cancel", help="Cancel the decommission, so that the node can lead shards and receive replicas again."),
     ] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait until it is removed.", min=0)] = 3600.0,
+    timeout: Annotated[float, typer.Option("--timeout", help="Time to wait for the removal, in seconds.", min=0)] = 3600.0,
 ) -> Exit:
-    """Remove a node from the cluster for good, after its replicas have moved to other nodes.
+    """Move all replicas off a node, and permanently remove it from the cluster.
 
-    It is refused if a shard would lose its quorum or have too few voters; the reasons are shown for each shard. Ctrl-C ends
-    only the waiting. The removed node stops by itself. Its name and its data directory can never be used in the cluster again.
-    The node may be dead: then its replicas are rebuilt from the other voters.
+    The request is rejected if a shard would lose its quorum or have too few voters, and the reason is shown for each shard.
+    Ctrl-C stops only the waiting. The removed node shuts itself down, and its name and data directory can never be reused in
+    the cluster. If the node is dead, its replicas are rebuilt from the other voters.
 
     Exit codes: 0 the node is removed, or active again (--cancel), or could be removed (--dry-run). 1 not removed yet. 3 no node
-    answers, or shard 0 has no leader. 4 refused, nothing changed.
+    is reachable, or shard 0 has no leader. 4 rejected, nothing changed.
 
     Example: moot node decommission n2 --dry-run
     """
@@ -180,7 +184,8 @@ def decommission(
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED
     waits = not (dry_run or status or cancel)
     others = run(_others_first(addresses, node)) if waits else addresses
-    row = run(_ask(others, node, wanted, dry_run=dry_run))  # who decides it knows it when it is asked again
+    # the node that applies the change is polled first, so polls reflect it
+    row = run(_ask(others, node, wanted, dry_run=dry_run))
     if row["blockers"]:
         return refused(row, "leave")
     if waits:
@@ -196,12 +201,12 @@ def decommission(
 def _told(row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
     node, held = row["node"], len(row["shards_held"])
     if row["standing"] == "removed":
-        return f"{node} is removed from the cluster for good"
+        return f"{node} is permanently removed from the cluster"
     if dry_run:
-        return f"nothing stands in the way: {counted(held, 'replica')} would go from {node} to other nodes"
+        return f"no blockers: {counted(held, 'replica')} would move from {node} to other nodes"
     if cancel:
         return f"{node} stays: it may lead and get replicas"
     if row["standing"] == "decommissioning":
         left = counted(held, "shard is", "shards are")
-        return f"{node} is leaving: {left} left on it; moot shards why says what they wait for"
+        return f"{node} is leaving: {left} left on it; moot shards why shows what they are waiting for"
     return f"{node} is {row['standing']} and holds {counted(held, 'replica')}"

@@ -16,21 +16,21 @@ from cluster.overview.words import moment
 def invite(
     cluster: Cluster,
     ttl: Annotated[
-        str, typer.Option("--ttl", help="How long it can be used: 90s, 30m, 2h, 7d; a minute to 7 days.", metavar="TIME")
+        str, typer.Option("--ttl", help="Validity period, such as 90s, 30m or 2h: from 1m to 7d.", metavar="TIME")
     ] = "1h",
 ) -> None:
-    """Let one new node join a secure cluster. Prints the command for the machine of that node.
+    """Create a single-use join token for a secure cluster, and print the command that starts the new node.
 
-    Put in the name of the node, its directory, and the address by which other nodes reach it. The invitation is good for one
-    node. Whoever has it can become a node, which sees all documents: send it by a way that nobody else reads.
+    In the printed command, fill in the node's name, its data directory, and the address at which other nodes reach it. Anyone
+    who has the invitation can join as a node and read all documents, so send it over a secure channel.
 
-    Exit codes: 0 done. 2 the command line is wrong. 3 no node answers. 4 refused.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected.
 
     Example: moot node invite --ttl 1h
     """
     answer = cluster.ask("CreateInvitation", duration_ms=length_ms(ttl))
     joins = " ".join(f"--join {each}" for each in answer.peer_addresses)
-    # The invitation comes by stdin, because everybody on a machine can see the arguments of its processes.
+    # Pass the invitation on stdin, because command-line arguments are visible to all users of a machine.
     line = f"echo {answer.invitation} | moot node start --node-id NAME --data-dir DIR --host ADDRESS {joins} --invitation -"
     if_json(
         {

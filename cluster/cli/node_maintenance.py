@@ -22,7 +22,7 @@ from cluster.overview.words import duration
 
 LOOK_EVERY_S: Final = 0.5
 STDERR: Final = 2
-"""File descriptor for the output of the given command with --json, because stdout then holds only our JSON."""
+"""With --json, the child command writes to this descriptor, because stdout is reserved for the JSON result."""
 
 
 def _wrong(what: str, next_step: str) -> CommandFailed:
@@ -36,37 +36,39 @@ def maintenance(
     work: Annotated[
         list[str] | None,
         typer.Argument(
-            help="A command that restarts the node. The maintenance ends when the cluster is healthy again.",
+            help="Command that restarts the node. Maintenance ends when the cluster is healthy again.",
             metavar="-- COMMAND",
         ),
     ] = None,
     length: Annotated[
-        str, typer.Option("--for", help="The longest time: 90s, 30m, 2h; at most a day.", metavar="TIME")
+        str, typer.Option("--for", help="Maximum duration, such as 90s, 30m or 2h; at most 1d.", metavar="TIME")
     ] = "30m",
-    end: Annotated[bool, typer.Option("--end", help="End the maintenance: the node may lead shards again.")] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would prevent it.")] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds to wait until the node leads no shard.", min=0)] = 60.0,
+    end: Annotated[bool, typer.Option("--end", help="End maintenance, so that the node can lead shards again.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check for blockers.")] = False,
+    timeout: Annotated[
+        float, typer.Option("--timeout", help="Time to wait until the node leads no shard, in seconds.", min=0)
+    ] = 60.0,
 ) -> Exit:
-    """Prepare a node for work on its machine. When the command returns, you may stop the node.
+    """Put a node into maintenance mode. When the command returns, it is safe to stop the node.
 
-    The node transfers its leaderships to other nodes. Its replicas are not rebuilt elsewhere during the maintenance. Only one
-    node at a time can be under maintenance, whoever asks. It is refused if a shard would lose its majority without the node.
-    The maintenance ends with --end, or by itself after the time of --for. The same command again starts the time anew.
-    `moot status` shows the maintenance.
+    The node transfers its leaderships, and its replicas are not rebuilt elsewhere during maintenance. Only one node in the
+    cluster can be under maintenance at a time. The request is rejected if a shard would lose its quorum without the node.
 
-    With a command after `--` the whole maintenance is done here: the command runs, then this waits until the node is back as a
-    new process and the cluster is healthy with no replica moving, then it ends the maintenance. To restart or upgrade a
-    cluster, do this for each node in turn.
+    Maintenance ends with --end, or automatically after the --for duration. Running the command again resets the timer. `moot
+    status` shows active maintenance.
 
-    Exit codes: 0 the node may be stopped, or the maintenance has ended, or it is possible (--dry-run). 1 the node still leads
-    shards, the given command failed, or the node was not back in time. 2 the command line is wrong. 3 no node answers,
-    or shard 0 has no leader. 4 refused, nothing changed: another node is under maintenance, or a shard would stop.
+    If you pass a command after `--`, it is run for you. Maintenance then ends once the node has restarted, the cluster is
+    healthy and no replica is moving. For a rolling restart or rolling upgrade, do this for each node in turn.
+
+    Exit codes: 0 the node can be stopped, maintenance has ended, or there are no blockers (--dry-run). 1 the node still leads
+    shards, the given command failed, or the node did not rejoin in time. 2 invalid usage. 3 no node is reachable, or shard 0
+    has no leader. 4 rejected, nothing changed: another node is under maintenance, or a shard would become unavailable.
 
     Example: moot node maintenance n2 -- ssh n2 systemctl restart moot@n2
     """
     lasts_ms = 0 if end else length_ms(length)
     if work and (end or dry_run):
-        raise _wrong("a command goes with neither --end nor --dry-run", "leave one of them out")
+        raise _wrong("a command cannot be combined with --end or --dry-run", "omit one of them")
     if work and shutil.which(work[0]) is None:
         raise _wrong(f"there is no command {work[0]!r} here", "write it after --, as you would type it")
     addresses = cluster.places
@@ -88,33 +90,33 @@ def maintenance(
 
 
 def _do(work: list[str], node: str, addresses: list[Place], until_ms: int) -> None:
-    """Run the given command, wait until the node is back and the cluster healthy, end the maintenance. Raises CommandFailed."""
+    """Run the given command, wait for the node to rejoin a healthy cluster, and end maintenance. Raises CommandFailed."""
     before = run(_generation(addresses, node))
     code = subprocess.run(work, check=False, stdout=STDERR if wants_json() else None).returncode
     if code:
         raise CommandFailed(
             f"the command ended with exit code {code}",
             state=f"{node} is still under maintenance",
-            next_step=f"look what it did: moot status; then: moot node maintenance {node} --end",
+            next_step=f"check moot status, then run: moot node maintenance {node} --end",
             reason="COMMAND_FAILED",
         )
     missing = run(_missing(addresses, node, before, until_ms))
     if missing:
-        state = f"the maintenance of {node} is over: what it held is rebuilt elsewhere if it stays away"
+        state = f"the maintenance of {node} has expired: its replicas are rebuilt elsewhere if it stays down"
         raise CommandFailed(missing, state=state, next_step="moot status", reason="NOT_BACK")
     run(ask_until_answered(addresses, "SetMaintenance", node_id=node, duration_ms=0))
 
 
 async def _generation(addresses: list[Place], node: str) -> int:
-    """How often the node was started, as the cluster knows it; 0 if it does not know the node."""
+    """Return the node's boot count as the cluster knows it, or 0 for an unknown node."""
     rows = (await overview_data(addresses)).get("nodes", [])
     return max((row["boot_generation"] for row in rows if row["node_id"] == node), default=0)
 
 
 async def _missing(addresses: list[Place], node: str, before: int, until_ms: int) -> str:
-    """Wait until the node was restarted and the cluster is settled.
+    """Wait until the node has restarted and the cluster has settled.
 
-    Returns an empty text, or the reason when the time is up.
+    Returns an empty string on success, or the reason after a timeout.
     """
     while True:
         data = await overview_data(addresses)
@@ -129,7 +131,7 @@ async def _missing(addresses: list[Place], node: str, before: int, until_ms: int
 def _told(row: dict[str, Any], *, dry_run: bool) -> str:
     node = row["node"]
     if dry_run:
-        return f"nothing stands in the way: every shard goes on without {node}"
+        return f"no blockers: every shard stays available without {node}"
     if row["maintenance"] is None or row["maintenance"]["node_id"] != node:
         return f"{node} may lead again" if row["changed"] else f"{node} was not under maintenance"
     left_ms = max(0, row["maintenance"]["until_ms"] - time.time() * 1000)

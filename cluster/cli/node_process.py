@@ -28,18 +28,18 @@ from cluster.own_folders import ONLY_OWNER
 from cluster.storage.rocks import FULL, MIB
 
 DISK_ERRORS: Final = (*FULL, errno.EIO)
-"""An error of a write names no file."""
+"""The errors that identify a failed disk write, which carries no file name."""
 READ_INVITATION: Final = "_MOOT_READ_INVITATION"
-"""The environment variable with what stdin had, for a process that begins again."""
+"""The environment variable that passes an invitation read from stdin to a re-executed process."""
 ROOM_LOOK_S: Final = 1.0
 ROOM_BYTES_MIN: Final = 16 * MIB
 _log = logging.getLogger(__name__)
 
 
 def run_node(configuration: NodeConfig, *, tied: bool) -> None:
-    """Run a node until it is told to stop. tied: also stop when stdin closes. Raises CommandFailed if it cannot start."""
+    """Run a node until it is signaled, or with `tied` until stdin closes. Raises CommandFailed if it cannot start."""
     configuration = _with_invitation(configuration)
-    os.umask(ONLY_OWNER)  # for the files of RocksDB, and the archive if it is a folder
+    os.umask(ONLY_OWNER)  # for RocksDB's files, and for an archive in a local directory
     logs.begin(sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format)
     try:
         uvloop.run(_serve(configuration, tied))
@@ -48,13 +48,13 @@ def run_node(configuration: NodeConfig, *, tied: bool) -> None:
             raise CommandFailed(
                 f"{configuration.node_id} cannot start: {error.strerror}: {error.filename or configuration.data_dir}",
                 state="nothing changed",
-                next_step="give the node a data_dir that the user who runs it can read and write",
+                next_step="use a data_dir that the node's user can read and write",
                 code=Exit.OPERATOR,
                 reason="PERMISSION_DENIED" if isinstance(error, PermissionError) else StorageError.reason,
             ) from None
         raise CommandFailed(
             f"{configuration.node_id} cannot start: {error}",
-            state="its directory is as it was",
+            state="its data directory is unchanged",
             next_step="free the address or configure another one",
             code=Exit.UNREACHABLE,
             reason="ADDRESS_TAKEN",
@@ -62,7 +62,7 @@ def run_node(configuration: NodeConfig, *, tied: bool) -> None:
 
 
 def _with_invitation(configuration: NodeConfig) -> NodeConfig:
-    """Read the invitation from stdin if the configuration says so. Later starts do not need it, and do not wait for it."""
+    """Read the invitation from stdin if it is "-". A node that has already joined does not wait for it."""
     if configuration.invitation != "-":
         return configuration
     if (Path(configuration.data_dir) / CLUSTER_FILE).exists():
@@ -89,7 +89,7 @@ async def _serve(configuration: NodeConfig, tied: bool) -> None:
         loop.add_reader(sys.stdin.fileno(), _end_of_stdin, loop, told)
     started, stopped = asyncio.ensure_future(node.start()), asyncio.ensure_future(told.wait())
     await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
-    if not started.done():  # it still waits for a cluster to join
+    if not started.done():  # the node is still waiting to join a cluster
         started.cancel()
         await asyncio.wait((started,))
         if started.cancelled():
@@ -100,7 +100,7 @@ async def _serve(configuration: NodeConfig, tied: bool) -> None:
         if not _is_full(error):
             raise
         _log.error(
-            "the disk is full, and this node begins again when it has room: %(why)s",
+            "the disk is full; the node will restart when space is available: %(why)s",
             log_event("start_waits_for_disk", why=error),
         )
         if await _has_room(configuration, told):
@@ -109,7 +109,7 @@ async def _serve(configuration: NodeConfig, tied: bool) -> None:
     ended = asyncio.ensure_future(node.wait())
     await asyncio.wait((ended, stopped), return_when=asyncio.FIRST_COMPLETED)
     if ended.done():
-        await asyncio.sleep(0)  # a signal that came at the same time is handled now
+        await asyncio.sleep(0)  # let a simultaneous signal be handled first
         _end(configuration.node_id, ended, told=told.is_set())
     await node.stop()
     await ended
@@ -120,7 +120,7 @@ def _is_full(error: BaseException) -> bool:
 
 
 async def _has_room(configuration: NodeConfig, told: asyncio.Event) -> bool:
-    """Wait until the disk has room to start, which is as much as the reserve. False if the node was told to stop."""
+    """Wait until the free disk space is at least the disk reserve. Returns False if the node is stopped first."""
     least = max(reserve_bytes(configuration.disk_free_bytes_min), ROOM_BYTES_MIN)
     while True:
         with contextlib.suppress(TimeoutError):
@@ -131,29 +131,28 @@ async def _has_room(configuration: NodeConfig, told: asyncio.Event) -> bool:
 
 
 def _begin_again(invitation: str = "") -> NoReturn:
-    """Replace this process by a new one with the same id, settings and stdin, which finds out what is on the disk.
+    """Re-execute this process with the same ID, settings and stdin, so that it recovers from the state on disk.
 
-    invitation: may have come from stdin, which does not have it twice.
+    invitation: passed on explicitly, because stdin cannot be read twice.
     """
     if invitation:
         os.environ[READ_INVITATION] = invitation
     logging.shutdown()
-    for timer in (signal.ITIMER_VIRTUAL, signal.ITIMER_PROF):  # those of the guard would survive, and end the new process
+    for timer in (signal.ITIMER_VIRTUAL, signal.ITIMER_PROF):  # the guard's timers would survive and kill the new process
         signal.setitimer(timer, 0)
     for name in os.listdir("/dev/fd"):
         if int(name) > 2:
-            with contextlib.suppress(OSError):  # the one that listed them is closed
+            with contextlib.suppress(OSError):  # the descriptor used for the listing is already closed
                 os.set_inheritable(int(name), False)
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
 def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False) -> NoReturn:
-    """Print the error that ended the node, and end the process at once, as kill -9 does. The disk stays as it is.
+    """Print the node's fatal error and exit immediately, like kill -9, leaving the disk unchanged.
 
-    The usual exit of Python frees objects that threads of gRPC and RocksDB still use. It sometimes crashed, and then the exit
-    code did not tell operators the reason.
+    A normal Python exit frees objects that gRPC and RocksDB threads still use. That can crash and hide the real exit code.
 
-    If the disk was only full or slow, the node begins again instead, unless it was told to stop.
+    If the disk was only full or slow, the node restarts instead, unless it was asked to stop.
     """
     error = ended.exception()
     assert error is not None, "the node ended by itself"
@@ -166,7 +165,7 @@ def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False) -> No
         failed = failure_of(error)
     else:
         failed = CommandFailed(
-            f"{node_id} cannot go on: {error}",
+            f"{node_id} cannot continue: {error}",
             state="everything acknowledged is on the other nodes",
             next_step="read the log above",
             code=Exit.OPERATOR,

@@ -1,4 +1,4 @@
-"""`moot node finish-upgrade`: switches a cluster to the rules of this release."""
+"""`moot node finish-upgrade`: finalizes a rolling upgrade."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from cluster.cli.reach import Cluster
 
 @changing("moot nodes")
 def finish_upgrade(cluster: Cluster) -> None:
-    """Switch the cluster to the rules of this release, once all nodes run it.
+    """Finalize a rolling upgrade after all nodes run this release.
 
-    Nodes of older releases are refused from then on, so there is no way back. The first deployment of new code has the same
-    effect.
+    The cluster switches to this release's behavior and rejects nodes of older releases, so you can no longer downgrade. The
+    first deployment of new code also finalizes the upgrade.
 
-    Exit codes: 0 done. 3 no node answers. 4 a node runs an older release. 5 not known: repeat it.
+    Exit codes: 0 success. 3 no node is reachable. 4 a node runs an older release. 5 outcome unknown: retry.
 
     Example: moot node finish-upgrade
     """

@@ -1,6 +1,6 @@
-"""`moot nodes --why NODE`: what each node believes about one node, and why.
+"""`moot nodes --why NODE`: shows each node's view of one node's liveness, and the evidence for it.
 
-Their gossip says it (`cluster.node.membership.gossip`).
+The data comes from the gossip failure detector (`cluster.node.membership.gossip`).
 """
 
 from __future__ import annotations
@@ -25,30 +25,30 @@ _SAYINGS = {
     "confirmed": "suspected by another",
     "refuted": "refuted it",
     "died": "declared dead",
-    "left": "said good-bye",
-    "returned": "back from the dead",
-    "restarted": "is a new process",
+    "left": "left gracefully",
+    "returned": "alive again",
+    "restarted": "restarted as a new process",
 }
 
 
 def why(node: str, addresses: Sequence[Place]) -> Exit:
-    """Print every node's opinion of `node`. Raises CommandFailed."""
+    """Print every node's view of `node`. Raises CommandFailed."""
     opinions, unmet, silent = run(_opinions(node, addresses))
     if_json({"node_id": node, "opinions": opinions, "unmet": unmet, "silent": silent})
     _show(node, opinions)
-    for what, names in (("have not met it", unmet), ("do not answer", silent)):
+    for what, names in (("do not know it", unmet), ("do not answer", silent)):
         if names:
             out.print(Text(f"\n{what}: {', '.join(names)}", style="yellow"))
     return Exit.DONE if all(each["state"] == "alive" for each in opinions) else Exit.NO
 
 
 async def _opinions(node: str, addresses: Sequence[Place]) -> tuple[list[dict[str, Any]], list[str], list[str]]:
-    """The opinions of the nodes that answer; the nodes that do not know it; the nodes that do not answer."""
+    """Return the views of the responding nodes, the nodes that do not know `node`, and the nodes that did not respond."""
     answers = await ask_all(await gateways(list(addresses)), "ExplainNode", node_id=node)
     heard = {name: answer for name, answer in answers.items() if not isinstance(answer, ClusterError)}
     if not heard:
         if any(isinstance(answer, UnknownNode) for answer in answers.values()):
-            raise Refused(f"nobody has met {node}", next_step="moot nodes shows what there is", reason=UnknownNode.reason)
+            raise Refused(f"no node knows {node}", next_step="moot nodes lists the nodes", reason=UnknownNode.reason)
         raise Unreachable()
     unmet = sorted(name for name, answer in answers.items() if isinstance(answer, UnknownNode))
     silent = sorted(answers.keys() - heard.keys() - set(unmet))
@@ -60,14 +60,14 @@ def _row(answer: Any) -> dict[str, Any]:
 
 
 def _show(node: str, opinions: list[dict[str, Any]]) -> None:
-    held = table("seen from", node, ">for", ">round trip", "reached by", "the observer itself")
+    held = table("seen from", node, ">for", ">round trip", "reached by", "observer health")
     for each in opinions:
         itself = each["observer"] == node
         rtt = "" if each["rtt_us"] is None else f"{each['rtt_us'] / 1000:.1f} ms"
         since = "" if itself else duration(each["in_state_ms"])
         held.add(styled(each["observer"], "bold"), state(each["state"]), since, rtt, _ways(each, itself), _health(each))
     out.print(held)
-    told = table(">ago", "seen from", "", "accused by", "as told by")
+    told = table(">ago", "seen from", "", "accused by", "reported by")
     episodes = sorted(
         ((episode, each["observer"]) for each in opinions for episode in each["episodes"]), key=lambda pair: -pair[0]["ago_ms"]
     )
@@ -96,4 +96,4 @@ def _ways(row: dict[str, Any], itself: bool) -> str:
 def _health(row: dict[str, Any]) -> str:
     if not row["local_health"] and not row["stalls"]:
         return "healthy"
-    return f"health {row['local_health']} of 8 (0 is best), stood still {counted(row['stalls'], 'time')}"
+    return f"health {row['local_health']} of 8 (0 is best), stalled {counted(row['stalls'], 'time')}"

@@ -1,16 +1,16 @@
-"""The output of commands: text and tables for people, JSON for programs, and failures with their next steps.
+"""Command output: text and tables for people, JSON for programs, and failures with their next steps.
 
 `cluster.command_errors` defines the exit codes and the failures.
 
-With --json a command writes exactly one JSON value to stdout; commands that watch write one for each line. Errors are a value
-too: {"error": {...}}. An expected error never shows a traceback.
+With --json, a command writes exactly one JSON value to stdout, or one per line if it streams. An error is also a value:
+{"error": {...}}. Expected errors never print a traceback.
 
-So a command gives its result in both forms, one after the other, and only the wanted one is printed:
+A command emits its result in both forms, and only the requested one is printed:
 
     if_json({"removed": name})
     say(f"{name} is deleted")
 
-With --json all that goes through `out` is dropped. `wants_json` is for work that only one form needs.
+With --json, everything written to `out` is dropped. Use `wants_json` to skip work that only one form needs.
 """
 
 from __future__ import annotations
@@ -49,45 +49,46 @@ from cluster.overview.next_steps import Unreached, next_step
 
 WIDTH_MAX: Final = 10_000
 COLOURED_MAX: Final = 50_000
-"""Characters of a JSON value. Colours take a second for about so many."""
+"""The length of the longest JSON text that is highlighted. Highlighting this many characters takes about a second."""
 
 LINES_S: Final = 10.0
-"""Between two lines about the progress of a command, where there is no terminal."""
+"""The interval between progress lines when there is no terminal."""
 
 
 class _Form:
-    """Of the command that runs: a process runs one at a time."""
+    """The output format of the running command. It is global because a process runs one command at a time."""
 
     as_json = False
 
 
 def in_terminal() -> bool:
-    """Whether somebody can answer a question."""
+    """Whether stdin is a terminal, so that the command can prompt the user."""
     return sys.stdin.isatty()
 
 
 def wants_json() -> bool:
-    """Whether the command that runs has --json."""
+    """Whether the running command was given --json."""
     return _Form.as_json
 
 
 def only_text() -> None:
-    """For a command that goes on to something that has no form in JSON: print its text all the same."""
+    """Switch to text output despite --json, for a result that has no JSON form."""
     _Form.as_json = False
 
 
 class _Output(Console):
-    """Fits tables to a terminal, or to COLUMNS. Files and other programs get whole lines. Nobody gets control characters but
-    those of styles.
+    """A Rich console that escapes control characters and wraps only when it writes to a terminal or COLUMNS is set.
+
+    Files and pipes receive unwrapped lines. The escape sequences of styles are preserved.
     """
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
-        """See Console. Everything that is printed comes through here."""
+        """Escape control characters. All rendered output passes through this method."""
         for segment in super().render(renderable, options):
             yield segment if segment.control else Segment(visible(segment.text), segment.style)
 
     def print(self, *objects: Any, **options: Any) -> None:
-        """See Console."""
+        """Print, except to stdout under --json. Long tables bypass Rich's layout."""
         if wants_json() and not self.stderr:
             return
         if len(objects) == 1 and isinstance(objects[0], Rows) and objects[0].is_long:
@@ -97,14 +98,14 @@ class _Output(Console):
         super().print(*objects, **options)
 
     def on_broken_pipe(self) -> None:
-        """See Console, which would end the command with exit code 1."""
+        """Raise BrokenPipeError. The base class would exit with code 1."""
         raise BrokenPipeError
 
     @property
     def size(self) -> ConsoleDimensions:
-        """See Console."""
+        """The size from COLUMNS or the terminal. Without either, the width is effectively unlimited."""
         found, columns = super().size, os.environ.get("COLUMNS", "")
-        if columns.isdecimal() and int(columns):  # rich ignores it where TERM is not set, as in cron
+        if columns.isdecimal() and int(columns):  # Rich ignores COLUMNS if TERM is not set, as under cron
             return ConsoleDimensions(int(columns), found.height)
         return found if self.is_terminal else ConsoleDimensions(WIDTH_MAX, found.height)
 
@@ -115,10 +116,10 @@ class _Output(Console):
 
 out: Final = _Output(highlight=False, emoji=False, markup=False)
 err: Final = _Output(stderr=True, highlight=False, emoji=False, markup=False)
-"""Neither reads markup: keys, payloads and reasons may hold brackets. For styles there is `styled`."""
+"""Markup is disabled on both consoles, because keys, payloads and reasons may contain brackets. Use `styled` for styles."""
 
 Command = Callable[..., "Exit | None"]
-"""Returns its exit code, or None for 0."""
+"""A command function. It returns its exit code, or None for 0."""
 
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON value with stable keys instead of text.")]
@@ -126,7 +127,7 @@ AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON value with 
 
 @contextlib.contextmanager
 def named_file(verb: str, path: object, state: str = "") -> Iterator[None]:
-    """For reading or writing a file that the command line names. Raises WrongUsage if the system refuses."""
+    """Convert an OSError on a file named on the command line into WrongUsage."""
     try:
         yield
     except OSError as error:
@@ -134,11 +135,11 @@ def named_file(verb: str, path: object, state: str = "") -> Iterator[None]:
 
 
 def cannot_listen(host: str, port: int, error: OSError) -> WrongUsage:
-    """The failure of a command that should serve a page there."""
+    """Return the failure for a command that cannot bind its listening port."""
     return WrongUsage(
         f"cannot listen on {host}:{port}: {os.strerror(error.errno or 0)}",
         state="nothing was started",
-        next_step="choose another one: --port 0",
+        next_step="choose another port, or any free one with --port 0",
         reason="ADDRESS_TAKEN",
     )
 
@@ -151,7 +152,7 @@ _STATES: Final = {
 
 
 def failure_of(error: ClusterError) -> CommandFailed:
-    """The failure of a command that an error of the cluster caused."""
+    """Convert a cluster error into a command failure."""
     if isinstance(error, Unreached):
         return Unreachable(error.message, error.next_step)
     code = Exit.REFUSED
@@ -172,7 +173,7 @@ def failure_of(error: ClusterError) -> CommandFailed:
 
 
 def report(failed: CommandFailed, as_json: bool) -> None:
-    """Print a failure: to stderr for people, to stdout for programs."""
+    """Print a failure: as text to stderr, or as JSON to stdout."""
     if as_json:
         print_json(
             {
@@ -200,22 +201,23 @@ def report(failed: CommandFailed, as_json: bool) -> None:
 
 
 def changing(look: str) -> Callable[[Command], Callable[..., None]]:
-    """`command` for one that changes a cluster. look: the command that shows whether it did, for when no answer comes. Names in
-    braces are parameters.
+    """Like `command`, for a command that modifies a cluster.
+
+    look: the command to suggest for checking an unknown outcome. Names in braces are replaced by the command's parameters.
     """
     return lambda function: command(function, look)
 
 
 def without_json(function: Command) -> Callable[..., None]:
-    """`command` for one that has no --json."""
+    """Like `command`, for a command without a --json option."""
     return command(function, has_json=False)
 
 
 def command(function: Command, look: str = "", *, has_json: bool = True) -> Callable[..., None]:
-    """Make a function a command: print expected errors, and turn them or the returned Exit into the exit code.
+    """Turn a function into a CLI command that prints expected errors and exits with the matching code.
 
-    It gets the option --json, unless it has the parameter `as_json` itself. For its parameter `cluster` it gets the options
-    that name a cluster. look: see `changing`.
+    The command gets a --json option unless the function declares `as_json` itself. A `cluster` parameter is replaced by the
+    options that select a cluster. `look` is described in `changing`.
     """
     signature = inspect.signature(function, eval_str=True)
     added = [keyword("as_json", AsJson, False)] if has_json and "as_json" not in signature.parameters else []
@@ -232,12 +234,12 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             told = failure_of(error)
             told.next_step = _with_names(told.next_step, options)
             if look and told.code is Exit.UNKNOWN:
-                told.next_step = f"look before you repeat it: {look.format(**options)}"
+                told.next_step = f"check before you retry: {look.format(**options)}"
             report(told, as_json)
             code = told.code
         except KeyboardInterrupt:
             code = Exit.INTERRUPTED
-        except BrokenPipeError:  # the reader of our output has closed it (`moot ... | head`)
+        except BrokenPipeError:  # the reader closed the pipe, as in `moot ... | head`
             _forget_unwritten(sys.stdout)
             _forget_unwritten(sys.stderr)
             code = Exit.DONE
@@ -245,7 +247,7 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             told = _failure_of_system(error, look.format(**options))
             try:
                 report(told, as_json)
-            except OSError:  # it is stdout that cannot be written
+            except OSError:  # stdout itself is not writable
                 report(told, as_json=False)
             _forget_unwritten(sys.stdout)
             code = told.code
@@ -260,16 +262,16 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
 
 
 def _failure_of_system(error: OSError, look: str) -> CommandFailed:
-    """The failure of a command to which the system refused something, as on a full disk. look: see `command`."""
+    """Convert an operating system error, such as a full disk, into a command failure. `look` is described in `changing`."""
     named = f"{error.filename}: " if error.filename else ""
     what = f"{named}{error.strerror or error}"
-    if look:  # the output may have failed after the change
-        return CommandFailed(what, next_step=f"look before you repeat it: {look}", code=Exit.UNKNOWN, reason="SYSTEM_REFUSED")
+    if look:  # writing the output may have failed after the change was applied
+        return CommandFailed(what, next_step=f"check before you retry: {look}", code=Exit.UNKNOWN, reason="SYSTEM_REFUSED")
     return CommandFailed(what, code=Exit.USAGE, reason="SYSTEM_REFUSED")
 
 
 def _forget_unwritten(stream: TextIO) -> None:
-    """Drop output that cannot be written. Python would try again at exit, and report it."""
+    """Drop output that cannot be written. Otherwise Python would retry at exit and print an error."""
     try:
         stream.flush()
     except OSError:
@@ -279,9 +281,10 @@ def _forget_unwritten(stream: TextIO) -> None:
 
 
 def _with_names(next_step: str, options: Mapping[str, object]) -> str:
-    """The next step as it can be typed: with the document of the command in the place of SPACE/KEY, SPACE and NAME.
+    """Replace SPACE/KEY, SPACE and NAME in a next step with the command's document, so that the step can be pasted.
 
-    A fork has two documents, and an error does not say which of them it is about.
+    Nothing is replaced if the command has two documents, as a fork does, because the error does not identify which one it
+    concerns.
     """
     named = [str(options[name]) for name in ("document", "source", "to", "like") if "/" in str(options.get(name))]
     if len(named) != 1:
@@ -293,28 +296,28 @@ def _with_names(next_step: str, options: Mapping[str, object]) -> str:
 
 
 def unwrapped(text: str) -> str:
-    """A docstring with one line for each paragraph and list item: the help is wrapped to the width of the terminal."""
+    """Join each paragraph and list item of a docstring into one line, so that the help can wrap to the terminal width."""
     return re.sub(r"(?<=\S)\n *(?=[^\s-])", " ", inspect.cleandoc(text))
 
 
 def json_text(value: object, indent: int | None = None) -> str:
-    """A value as JSON that every terminal only shows."""
+    """Serialize a value as JSON, with terminal control characters escaped."""
     return visible(json.dumps(value, indent=indent, ensure_ascii=False))
 
 
 def print_json(value: object) -> None:
-    """Print one JSON value: indented on a terminal, else on one line."""
+    """Print one JSON value: indented on a terminal, and on one line otherwise."""
     typer.echo(json_text(value, indent=2 if sys.stdout.isatty() else None))
 
 
 def if_json(value: object) -> None:
-    """Print the result of a command for programs, if it has --json."""
+    """Print the command's result as JSON if --json is set."""
     if wants_json():
         print_json(value)
 
 
 def show_json(value: object) -> None:
-    """Print a JSON value for people: indented, and with colours unless it is long."""
+    """Print a JSON value in text mode: indented, and highlighted unless it is long."""
     if wants_json():
         return
     text = json_text(value, indent=2)
@@ -331,7 +334,7 @@ def print_line(value: object) -> None:
 
 
 def sign(wanted: str, plain: str) -> str:
-    """A sign for people, or what stands for it where stdout has an encoding without it, such as Latin-1."""
+    """Return the symbol `wanted`, or `plain` if the encoding of stdout, such as Latin-1, cannot represent it."""
     try:
         wanted.encode(out.encoding)
     except UnicodeEncodeError:
@@ -340,28 +343,28 @@ def sign(wanted: str, plain: str) -> str:
 
 
 def say(text: str | Text, style: str = "", *, hint: str = "") -> None:
-    """Print one line of text as it is. It is not wrapped. hint: stands dimmed at its end."""
+    """Print one unwrapped line of text, followed by a dimmed `hint`."""
     out.print(Text.assemble(text, (hint and f"   {hint}", "dim")), style=style, soft_wrap=True)
 
 
 def note(text: str) -> None:
-    """Tell people what goes on, beside the result: dimmed, on stderr, and not with --json."""
+    """Print a dimmed status message to stderr, unless --json is set."""
     if not wants_json():
         err.print(text, style="dim")
 
 
 def table(*columns: str, title: str = "") -> Rows:
-    """A table without a frame. A column whose name begins with `>` is aligned to the right, one with `=` is never wrapped."""
+    """Create a borderless table. A column name starting with `>` is right-aligned, and one starting with `=` never wraps."""
     return Rows(tuple(map(visible, columns)), visible(title))
 
 
 def styled(text: str, style: str) -> Text:
-    """A cell with a style, or the beginning of a line: what is added to it does not have that style."""
+    """Return styled text for a cell or the start of a line. Text appended to it does not inherit the style."""
     return Text.assemble((visible(text), style))
 
 
 def one_line(text: str) -> Text:
-    """A cell of one line: it is cut where its column ends."""
+    """Return a single-line cell that is truncated to its column's width."""
     return Text(visible(text), no_wrap=True, overflow="ellipsis")
 
 
@@ -381,14 +384,15 @@ _STATE_STYLES: Final = {
 
 
 def state(text: str) -> Text:
-    """A cell with a state, in the colour of that state."""
+    """Return a cell that shows a state in that state's color."""
     return styled(text, _STATE_STYLES.get(text, ""))
 
 
 @contextlib.contextmanager
 def progress(what: str, total: int | None) -> Iterator[Callable[..., None]]:
-    """Show a progress bar; elsewhere than in a terminal, write a line now and then. Gives a function that counts one more, or
-    is told how many are done. total: None if it is not known. With --json nothing is shown.
+    """Show a progress bar on a terminal, or periodic progress lines elsewhere. Nothing is shown with --json.
+
+    Yields a function that advances the count by one, or sets it to its argument. `total` is None if it is unknown.
     """
     if not (wants_json() or err.is_terminal):
         yield _counted_in_lines(what, total)
@@ -415,12 +419,12 @@ def _counted_in_lines(what: str, total: int | None) -> Callable[..., None]:
 
 
 def shortened(text: str, length: int = 60) -> str:
-    """A text that fits into a cell of a table."""
+    """Truncate a string to fit in a table cell."""
     return text if len(text) <= length else text[: length - 1] + "…"
 
 
 def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
-    """Two texts that differ, for two cells of a table: if they are cut, then so that the first difference is shown."""
+    """Truncate two different strings for table cells, keeping their first difference visible."""
     if max(len(one), len(other)) > length:
         differ = (place for place, (left, right) in enumerate(zip(one, other, strict=False)) if left != right)
         begin = next(differ, min(len(one), len(other))) - length // 3

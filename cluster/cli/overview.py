@@ -1,4 +1,4 @@
-"""`moot status` as text: what `cluster.overview.status` has found."""
+"""Renders the result of `cluster.overview.status` as the text output of `moot status`."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from cluster.overview.words import counted, duration, numbers, size
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
 CLOCK_BLUR_MS: Final = 100
-"""Smaller differences mean nothing: clocks are compared by heartbeats, whose answers may wait for the next heartbeat."""
+"""Smaller clock offsets are noise: offsets are measured by heartbeats, whose responses can be delayed until the next one."""
 SEVERITY_STYLES: Final = {"error": "red", "warning": "yellow", "note": "cyan"}
 
 
 def not_shown(data: dict[str, Any]) -> CommandFailed:
-    """Why a cluster that is not `reachable` cannot be shown."""
+    """Return the failure for a cluster that is not `reachable`."""
     if data["state"] == "refused":
         why = next(iter(data["errors"].values()))
         return CommandFailed(f"the cluster refused: {why}", next_step=data["next"], code=Exit.REFUSED, reason=data["reason"])
@@ -26,7 +26,7 @@ def not_shown(data: dict[str, Any]) -> CommandFailed:
 
 
 def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
-    """The result of `overview_data` as text and tables."""
+    """Render the result of `overview_data` as text and tables."""
     if not data["reachable"]:
         text = Text(f"{sign('●', '*')} {data['state']}", style="bold red")
         for address, error in data["errors"].items():
@@ -50,9 +50,9 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
 
 
 def _archive(archive: dict[str, Any]) -> str:
-    lag = f"lacks the last {duration(archive['lag_ms'])}" if archive["lag_ms"] else ""
+    lag = f"lags by {duration(archive['lag_ms'])}" if archive["lag_ms"] else ""
     if archive["complete"]:
-        return lag or "lacks nothing"
+        return lag or "up to date"
     return f"incomplete, {lag}" if lag else "incomplete"
 
 
@@ -64,7 +64,7 @@ def _tolerance(data: dict[str, Any]) -> str:
 
 
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
-    """The nodes, one for each line."""
+    """Render one row for each node."""
     shown = table("node", "state", "gateway", ">leads", ">holds", ">disk free", ">memory", ">clock", ">up")
     for row in rows:
         ahead_ms, up_ms = row["clock_ahead_ms"], row["uptime_ms"]
@@ -87,7 +87,7 @@ def _known(figure: Any, told: Any) -> Any:
 
 
 def _condition(row: dict[str, Any]) -> Any:
-    """The state of a node in one word. The state of a local process is certain; what other nodes believe comes second."""
+    """Return a node's state in one word. The known state of a local process overrides the view of other nodes."""
     process = row.get("process")
     if process is not None and process != "running":
         return state(process)
@@ -106,7 +106,7 @@ def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
     shown = table("if it fails", "nodes", "then")
     for row in rows:
         if row["may_be_lost"]:
-            meaning = styled("every shard goes on", "green")
+            meaning = styled("all shards stay available", "green")
         else:
             count = row["failures_tolerated"]
             some = f"; {count} of its nodes may fail" if count else ""

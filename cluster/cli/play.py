@@ -1,4 +1,4 @@
-"""`moot play`: a page for friends, and a button that kills the leader. What is behind it is in chaos/play/."""
+"""`moot play`: a multi-user browser demo with a button that kills the leader. The implementation is in chaos/play/."""
 
 from __future__ import annotations
 
@@ -25,35 +25,33 @@ from cluster.python_support import require_supported_python
 PORT: Final = 7470
 BACKLOG: Final = 64
 VIRTUAL: Final = ("docker", "br-", "veth", "virbr", "vmnet", "utun", "tun", "tap")
-"""Beginnings of the names of network interfaces behind which there are no friends."""
+"""The name prefixes of virtual network interfaces, which other devices cannot reach."""
 
 
 @command
 def play(
-    port: Annotated[int, typer.Option("--port", help="Port of the page; 0 for a free one.", min=0, max=65535)] = PORT,
-    lan: Annotated[
-        bool, typer.Option("--lan", help="Let browsers in the same network in, if they have the code of the invitation.")
-    ] = False,
-    browser: Annotated[bool, typer.Option("--browser/--no-browser", help="Open the page in the browser here.")] = True,
+    port: Annotated[int, typer.Option("--port", help="Port of the page; 0 for any free port.", min=0, max=65535)] = PORT,
+    lan: Annotated[bool, typer.Option("--lan", help="Admit browsers on the local network that have the access code.")] = False,
+    browser: Annotated[bool, typer.Option("--browser/--no-browser", help="Open the page in a local browser.")] = True,
 ) -> None:
-    """Chat, write and play cards in several browsers, and kill the node that leads it all.
+    """Run a multi-user browser demo (chat, editor, cards) in which you can kill the leader.
 
-    It starts three nodes and a page. On the page there is a button that kills the leader of everything that people use there.
-    The others take over, everybody goes on, and the node comes back by itself. For several players open the page in several
-    windows.
+    The command starts three nodes and serves a page. A button on the page kills the node that leads all of the demo's
+    documents. Another node takes over, users continue working, and the killed node restarts automatically. Open the page in
+    several windows to act as several players.
 
-    Only this machine can open the page. With --lan phones and computers in the same network can, too: only the page, not the
-    nodes, and only with the code at the end of its address. Nothing is encrypted, so write nothing secret. All data is deleted
-    at the end (Ctrl-C).
+    By default, the page is reachable only from this machine. With --lan, devices on the same network can open the page (but not
+    reach the nodes) if they have the access code at the end of its URL. Traffic is not encrypted, so do not enter anything
+    confidential. All data is deleted on exit (Ctrl-C).
 
-    Exit codes: 0 ended. 1 the nodes did not come up, or not back. 2 the port is taken, or there is no network.
+    Exit codes: 0 normal exit. 1 the nodes failed to start or restart. 2 the port is in use, or there is no network.
 
     Example: moot play; moot play --lan
     """
     require_supported_python()
     hosts = [HOST, *(_addresses() if lan else [])]
     if lan and len(hosts) == 1:
-        raise WrongUsage("this machine is in no local network", state="nothing was started", next_step="leave out --lan")
+        raise WrongUsage("this machine is not on a local network", state="nothing was started", next_step="omit --lan")
     with contextlib.ExitStack() as sockets:
         listening = []
         for host in hosts:
@@ -90,7 +88,7 @@ def _listen(host: str, port: int) -> socket.socket:
 
 
 def _addresses() -> list[str]:
-    """The addresses of this machine in private networks."""
+    """Return this machine's addresses on private networks."""
     running = {name for name, status in psutil.net_if_stats().items() if status.isup and not name.startswith(VIRTUAL)}
     found = [
         each.address
@@ -102,7 +100,7 @@ def _addresses() -> list[str]:
 
 
 def _has_screen() -> bool:
-    """Whether a browser can open a window. Without a screen, Python would start one that takes the terminal."""
+    """Whether a graphical browser can be opened. Otherwise Python would start a text browser that takes over the terminal."""
     return out.is_terminal and (
         sys.platform == "darwin" or bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
     )

@@ -1,4 +1,4 @@
-"""Runs `moot worker` for the project in the working directory while `moot up` shows a cluster."""
+"""Runs `moot worker` for the project in the working directory while `moot up` runs in the foreground."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ END_S: Final = GRACE_S + 5
 
 
 def has_workers(folder: Path) -> bool:
-    """Whether a folder is a project, by its pyproject.toml, and has functions with @worker. Other folders may be large."""
+    """Whether a directory is a Moot project with @worker functions.
+
+    Other directories are not searched, as they may be large.
+    """
     try:
         tool = tomllib.loads(text_of((folder / "pyproject.toml").read_bytes())).get("tool", {})
     except (OSError, ValueError):
@@ -32,8 +35,9 @@ def has_workers(folder: Path) -> bool:
 
 @contextlib.asynccontextmanager
 async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> AsyncIterator[None]:
-    """Run the functions of the project here, if there are some. They begin again when a file changes. told: gets each line that
-    they print. At the end they finish what they have begun.
+    """Run the project's worker functions, if any, while the block runs.
+
+    Workers restart when a file changes, and finish their current calls on exit. `told` receives each line of their output.
     """
     if not has_workers(Path()):
         yield
@@ -41,10 +45,11 @@ async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> A
     options = ["--reload", "--until-stdin-closes", "--data", str(local.folder)]
     environment = environment_of_children()
     environment["PYTHONPATH"] += os.pathsep + os.pathsep.join(filter(None, sys.path))
-    command = (sys.executable, "-P", "-m", PACKAGE, "worker", ".", *options)  # -P: a file here may have the name of our modules
+    # -P: a project file could shadow one of Moot's modules
+    command = (sys.executable, "-P", "-m", PACKAGE, "worker", ".", *options)
     process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, env=environment)
-    assert process.stdin is not None, "it is a pipe"
-    assert process.stdout is not None, "it is, too"
+    assert process.stdin is not None, "stdin is a pipe"
+    assert process.stdout is not None, "stdout is a pipe"
     reading = asyncio.ensure_future(_pass_on(process.stdout, told))
     try:
         yield
@@ -58,7 +63,7 @@ async def project_workers(local: LocalCluster, told: Callable[[str], None]) -> A
 
 
 async def _pass_on(lines: asyncio.StreamReader, told: Callable[[str], None]) -> None:
-    """A line that is longer than the reader's buffer comes as several."""
+    """Forward each line to `told`. A line longer than the reader's buffer is split."""
     while not lines.at_eof():
         try:
             line = await lines.readuntil()

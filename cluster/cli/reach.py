@@ -1,6 +1,6 @@
-"""Calls to the cluster that a command talks to. target_cluster.py finds it.
+"""Makes calls to the cluster that a command targets, as resolved by target_cluster.py.
 
-Nodes are tried one after the other, each for a short time: a node that hangs delays a command by seconds and does not stop it.
+Nodes are tried sequentially with a short timeout, so a hung node delays a command by seconds instead of blocking it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from cluster.transport.dialling import dial
 
 OPEN_TIMEOUT_MS: Final = 2_000
 CHANGE_TIMEOUT_S: Final = 20.0
-"""For a call that waits until other nodes know of a change."""
+"""The timeout of a call that waits for a change to reach other nodes."""
 
 T = TypeVar("T")
 
@@ -36,7 +36,7 @@ Who = Annotated[
     str,
     typer.Option(
         "--as",
-        help="Who acts in a plain cluster. Default: your login @local. Elsewhere the token says it.",
+        help="Principal in a plain cluster. Default: your login @local. In a secure cluster, the token determines it.",
         metavar="AGENT@AUTHORITY",
         envvar="MOOT_PRINCIPAL",
     ),
@@ -44,43 +44,44 @@ Who = Annotated[
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a command's coroutine to its end."""
+    """Run a command's coroutine to completion."""
     return uvloop.run(coroutine)
 
 
 class Cluster(Target):
-    """The cluster that the command line names. It is looked for at each use, so mistakes in the arguments are told first.
+    """A command's handle on the cluster that its options select.
 
-    Whatever uses it raises CommandFailed if nothing says where a cluster is. Calls raise Unreachable, or what the cluster said.
-    who: the principal; empty for the default one.
+    The cluster is resolved lazily on each use, so errors in other arguments are reported first. Every member raises
+    CommandFailed if no cluster is specified. Calls raise Unreachable or the cluster's own error. The `who` parameter is the
+    principal, or empty for the default.
     """
 
     @property
     def way(self) -> NamedCluster:
-        """Where it is, and how to prove who acts."""
+        """The addresses and credentials of the cluster."""
         return way_to(self)
 
     @property
     def places(self) -> list[Place]:
-        """Where to try, in order."""
+        """The nodes to try, in order."""
         return self.way.places
 
     def node_id(self, name: str) -> str:
-        """The id of a node; nodes of a local cluster may be named by their number. Raises InvalidRequest."""
+        """Resolve a node name to its ID. Nodes of a local cluster can also be named by number. Raises InvalidRequest."""
         local = self.way.local
         return name if local is None else local.find(name).node_id
 
     def forget(self, removed: Collection[str]) -> None:
-        """Let a local cluster forget nodes that were removed from it."""
+        """Drop removed nodes from the registry of a local cluster."""
         if self.way.local:
             forget_removed(removed, self.folder)
 
     def client(self, who: str = "", **options: Any) -> contextlib.AbstractAsyncContextManager[Client]:
-        """A client, for an `async with` block. options: see `connect`."""
+        """Return a client as an async context manager. `options` are passed to `connect`."""
         return reached(self.way, who, **options)
 
     def call(self, use: Callable[[Client], Awaitable[T]], who: str = "", **options: Any) -> T:
-        """Do one thing with a client."""
+        """Connect, run `use` with the client, and return its result."""
 
         async def connected() -> T:
             async with self.client(who, **options) as client:
@@ -89,17 +90,17 @@ class Cluster(Target):
         return run(connected())
 
     def ask(self, method: str, who: str = "", /, **fields: Any) -> Any:
-        """The answer to one admin call."""
+        """Make one admin call and return its response."""
         return self.call(lambda client: client.admin(method, **fields), who)
 
     async def ask_all(self, method: str, **fields: Any) -> dict[str, Any]:
-        """The answer or the error of each node, by its id."""
+        """Call every node, and return each response or error by node ID."""
         from cluster.overview.gateways import gateways
 
         return await ask_all(await gateways(self.places), method, **fields)
 
     def answers(self, method: str, **fields: Any) -> list[Any]:
-        """The answers of all nodes that give one. A node that refuses the caller speaks for all."""
+        """Return the responses of all nodes that respond. If any node denies the caller, raise that error."""
         found, trouble = [], ""
         for node, answer in run(self.ask_all(method, **fields)).items():
             if isinstance(answer, REFUSALS):
@@ -114,7 +115,7 @@ class Cluster(Target):
 
 
 def document_of(text: str) -> DocumentId:
-    """A document's address from the command line. Raises CommandFailed."""
+    """Parse a document address. Raises CommandFailed."""
     try:
         return DocumentId.parse(text)
     except InvalidName as error:
@@ -128,10 +129,12 @@ def document_of(text: str) -> DocumentId:
 
 @contextlib.asynccontextmanager
 async def reached(way: NamedCluster, who: str = "", **options: Any) -> AsyncIterator[Client]:
-    """A client at the first address that answers. Later it may use the other addresses too.
+    """Yield a client connected to the first reachable address. It can later fail over to the other addresses.
 
-    who: the principal; empty for the default one. options: see `connect`.
-    Raises Unreachable, AddressTaken, or what the cluster said.
+    who: the principal, or empty for the default.
+    options: passed to `connect`.
+
+    Raises Unreachable, AddressTaken or the cluster's own error.
     """
     tried: list[str] = []
     proof = way.proof(checked_principal(who) if who else "")
@@ -161,13 +164,13 @@ async def reached(way: NamedCluster, who: str = "", **options: Any) -> AsyncIter
         return
     if taken is not None:
         raise taken
-    raise Unreachable(f"no node answered ({'; '.join(tried)})", "look: moot status; start nodes: moot up, moot restart N")
+    raise Unreachable(f"no node answered ({'; '.join(tried)})", "check: moot status; start nodes: moot up, moot restart N")
 
 
 async def _refusal(address: str) -> str:
-    """Why an address takes no connections; empty if it does, or if only a proxy can tell.
+    """Return why an address does not accept connections, or "" if it does or is behind a proxy.
 
-    A client waits for a gateway that may be starting. A command asks first, so that it can try the next node at once.
+    A client waits for a gateway that may be starting. A command probes first, so that it can try the next node immediately.
     """
     if proxy_for(address, os.environ) is not None:
         return ""
@@ -175,15 +178,16 @@ async def _refusal(address: str) -> str:
     try:
         async with asyncio.timeout(OPEN_TIMEOUT_MS / 1000):
             _, writer = await dial(host.strip("[]"), int(port), OPEN_TIMEOUT_MS, asyncio.open_connection)
-    except OSError as error:  # also TimeoutError
+    except OSError as error:  # includes TimeoutError
         return error.strerror or "it does not answer"
     writer.transport.abort()
     return ""
 
 
 async def ask_first(places: Sequence[Place], method: str, *, but_not: str = "", **fields: Any) -> Any:
-    """The answer of the first node that can be reached. There is no session with it, so the call may make the token void by
-    which it came. but_not: a node that must not be asked. Raises Unreachable, or what the node said.
+    """Call the first reachable node other than `but_not`, and return its response.
+
+    No session is opened, so the call can safely invalidate its own token. Raises Unreachable or the node's own error.
     """
     tried: list[str] = []
     refused: ClusterError | None = None
@@ -193,12 +197,12 @@ async def ask_first(places: Sequence[Place], method: str, *, but_not: str = "", 
             try:
                 if (await ask_one(place, "GetStatus")).node_id == but_not:
                     trouble = f"this is {but_not} itself"
-            except ClusterError as error:  # nothing was changed yet, so another node may do it
-                trouble = f"it does not say who it is: {error.message}"
+            except ClusterError as error:  # nothing has changed yet, so it is safe to try another node
+                trouble = f"cannot identify the node: {error.message}"
                 refused = error if isinstance(error, REFUSALS) else refused
         if not trouble:
             return await ask_one(place, method, timeout_s=CHANGE_TIMEOUT_S, **fields)
         tried.append(f"{place}: {trouble}")
     if refused is not None:
         raise refused
-    raise Unreachable(f"no node answered ({'; '.join(tried)})", "look: moot status; or name another node by --address")
+    raise Unreachable(f"no node answered ({'; '.join(tried)})", "check moot status, or select another node with --address")

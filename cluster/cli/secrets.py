@@ -1,4 +1,4 @@
-"""`moot secrets`: makes the secrets of a secure cluster, replaces them while it runs, and says which a node has."""
+"""`moot secrets`: creates, inspects and rotates the secrets of a secure cluster."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from cluster.security.secrets import NODE_KEY_FILE, Secrets, SecretsFolder
 
 NEW_FILES: Final = "all clients need new files: moot token create --context"
 ANY_NODE: Final = "any"
-"""Stands for the name of the node, which does not matter here."""
+"""A placeholder node name, which the configuration requires but this command does not use."""
 
 
 @without_json
 def create() -> None:
-    """Print new secrets, for a new cluster whose nodes all get them as a file.
+    """Generate and print the secrets for a new cluster.
 
-    Put the output into a file that only the nodes can read, and name it in `secrets_file` on each of them. A cluster that
-    begins with `moot node start --init` makes its own secrets, and `moot node invite` hands them to further nodes.
+    Save the output in a file that only the nodes can read, and set `secrets_file` to it on every node. A cluster bootstrapped
+    with `moot node start --init` generates its own secrets, and distributes them through `moot node invite`.
 
-    Exit codes: 0 done.
+    Exit codes: 0 success.
 
     Example: (umask 077; moot secrets create > moot.secrets)
     """
@@ -43,15 +43,14 @@ def create() -> None:
 @command
 def status(
     config: ConfigurationFile = None,
-    data_dir: Annotated[str | None, typer.Option("--data-dir", "--node-data", help="The data directory of the node.")] = None,
+    data_dir: Annotated[str | None, typer.Option("--data-dir", "--node-data", help="Data directory of the node.")] = None,
 ) -> Exit:
-    """Say which secrets the node on this machine has, without showing them.
+    """Show the fingerprints of a local node's secrets, without revealing the secrets.
 
-    Nodes of one cluster print the same lines for the secrets, their number and the authority, and each its own for its key. The
-    number tells how often the secrets have been replaced.
+    All nodes of a cluster print the same secrets, number and authority lines, but different node keys. The number counts
+    rotations.
 
-    Exit codes: 0 the node has secrets. 1 it has none: its cluster is plain, or there is no node. 2 the
-    configuration is wrong.
+    Exit codes: 0 the node has secrets. 1 it has none: its cluster is plain, or there is no node. 2 invalid configuration.
 
     Example: moot secrets status --data-dir /var/lib/moot/n1
     """
@@ -74,7 +73,11 @@ def status(
     if secrets is None:
         data = folder.path.parent
         known_node = (data / CLUSTER_FILE).exists()
-        say("this node has no secrets: its cluster is plain" if known_node else f"no secrets: {data} has no data of a node")
+        say(
+            "this node has no secrets: its cluster is plain"
+            if known_node
+            else f"no secrets: {data} is not a node's data directory"
+        )
     else:
         say("\n".join(f"{name.replace('_', ' '):<10} {value}" for name, value in known.items()))
     return Exit.DONE if secrets is not None else Exit.NO
@@ -85,18 +88,20 @@ def rotate(
     cluster: Cluster,
     reason: Reason = "",
     stolen: Annotated[
-        bool, typer.Option("--stolen", help="Somebody who does not belong has the secrets: all clients need new files at once.")
+        bool,
+        typer.Option("--stolen", help="Treat the old secrets as compromised. All clients immediately need new context files."),
     ] = False,
 ) -> Exit:
-    """Replace all secrets of a secure cluster while it runs.
+    """Rotate all secrets of a running secure cluster.
 
-    The nodes give the new ones to each other; a node that is away gets them when it comes back. Clients go on with their files
-    and tokens for 30 days. New nodes need the new secrets: invite them, or copy `secrets/cluster.json` of a node to where
-    `secrets_file` is. Open invitations end.
+    The nodes distribute the new secrets among themselves, and an offline node receives them when it rejoins. Existing client
+    context files and tokens remain valid for 30 days. Unused invitations are revoked. New nodes need the new secrets: invite
+    them, or copy a node's `secrets/cluster.json` to their `secrets_file`.
 
-    If a file with the secrets was stolen, add --stolen. If it was a whole node, or its disk: moot node distrust.
+    If a secrets file was stolen, add --stolen. If a whole node or its disk was stolen, use `moot node distrust`.
 
-    Exit codes: 0 all nodes have them. 1 some do not have them yet. 3 no node answers. 4 refused. 5 the outcome is not known.
+    Exit codes: 0 all nodes have the new secrets. 1 some do not have them yet. 3 no node is reachable. 4 rejected. 5 outcome
+    unknown.
 
     Example: moot secrets rotate --reason "as every year"
     """
@@ -104,12 +109,12 @@ def rotate(
     lacking = list(answer.nodes_lacking)
     if_json(row_of(answer))
     until = answer.clients_until_ms
-    say("the secrets are replaced; " + (f"clients go on with their files until {moment(until)} UTC" if until else NEW_FILES))
+    say("the secrets are replaced; " + (f"existing context files stay valid until {moment(until)} UTC" if until else NEW_FILES))
     say_lacking(lacking)
     return Exit.NO if lacking else Exit.DONE
 
 
 def say_lacking(nodes: list[str]) -> None:
-    """Print which nodes do not have new secrets yet."""
+    """Print the nodes that do not have the new secrets yet."""
     if nodes:
-        say(f"not yet on {', '.join(nodes)}: a node that is away gets them when it comes back", "yellow")
+        say(f"not yet on {', '.join(nodes)}: an offline node receives them when it rejoins", "yellow")

@@ -1,9 +1,9 @@
-"""Prints docs/settings.md: the settings of a node, and all environment variables that Moot reads.
+"""Prints docs/settings.md: all node settings, and all environment variables that Moot reads.
 
     python -m cluster.cli.settings_page > docs/settings.md
 
-The settings are those of cluster/config.py. Tests compare the file with what this module prints, and the variables with those
-that the source asks for.
+The settings come from cluster/config.py. Tests compare the file with the output of this module, and the listed variables with
+those that the source reads.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "advertise_clients",
         "labels",
     ),
-    "Begin or join a cluster": ("init", "initial_nodes", "join", "shard_count", "replication_factor"),
+    "Bootstrap or join a cluster": ("init", "initial_nodes", "join", "shard_count", "replication_factor"),
     "Security": (
         "secrets_file",
         "invitation",
@@ -112,49 +112,49 @@ No setting changes while a node runs. The column "change" says when a new value 
 Limits of documents belong to [their space](limits.md#set-limits-for-one-space), as `moot space settings SPACE` shows them.
 """
 VARIABLES: Final[dict[str, dict[str, str]]] = {
-    "Which cluster `moot` talks to": {
-        "MOOT_ADDRESS": "as `--address`: addresses of nodes, separated by commas",
-        "MOOT_CONTEXT": "as `--context`: the name of a saved context, or the path of a context file",
-        "MOOT_CLUSTER": "as `--data`: the folder of a cluster of `moot up`",
-        "MOOT_PRINCIPAL": "as `--as`: who acts in a plain cluster",
-        "MOOT_CONFIG": "as `--config`: the `moot.toml` of a node",
-        "XDG_CONFIG_HOME": "the folder in which `moot/` has the saved contexts; usually `~/.config`",
-        "grpc_proxy": "a proxy between clients and the cluster, see [clients](authoring/clients.md#proxies-and-forks)",
+    "Cluster selection": {
+        "MOOT_ADDRESS": "Same as `--address`: comma-separated node addresses",
+        "MOOT_CONTEXT": "Same as `--context`: the name of a saved context, or the path of a context file",
+        "MOOT_CLUSTER": "Same as `--data`: the directory of a cluster created by `moot up`",
+        "MOOT_PRINCIPAL": "Same as `--as`: the principal in a plain cluster",
+        "MOOT_CONFIG": "Same as `--config`: the path of a node's `moot.toml`",
+        "XDG_CONFIG_HOME": "The directory whose `moot/` subdirectory holds saved contexts. Default: `~/.config`",
+        "grpc_proxy": "A proxy between clients and the cluster; see [Clients](authoring/clients.md#proxies-and-forks)",
     },
-    "Keys of the archive": {
-        "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY": "for `s3://`",
-        "AWS_ENDPOINT_URL, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT": "the address of another service than Amazon's",
-        "GOOGLE_APPLICATION_CREDENTIALS": "for `gs://`: the path of a key file",
-        "GOOGLE_SERVICE_ACCOUNT, GOOGLE_SERVICE_ACCOUNT_KEY": "the same, or the key itself",
-        "AZURE_STORAGE_ACCOUNT_NAME": "for `az://`, with one of the next rows",
-        "AZURE_STORAGE_ACCOUNT_KEY": "the key of the account",
-        "AZURE_STORAGE_SAS_TOKEN": "a token for it",
-        "AZURE_TENANT_ID, AZURE_CLIENT_ID, AZURE_CLIENT_SECRET": "an application that may use it",
-        "AZURE_STORAGE_ENDPOINT, AZURE_ENDPOINT": "the address of another service than Microsoft's",
+    "Archive credentials": {
+        "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY": "Credentials for `s3://`",
+        "AWS_ENDPOINT_URL, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT": "The endpoint of an S3-compatible service",
+        "GOOGLE_APPLICATION_CREDENTIALS": "The path of a key file for `gs://`",
+        "GOOGLE_SERVICE_ACCOUNT, GOOGLE_SERVICE_ACCOUNT_KEY": "The path of a key file, or the key itself",
+        "AZURE_STORAGE_ACCOUNT_NAME": "The account for `az://`. Requires one of the next three rows",
+        "AZURE_STORAGE_ACCOUNT_KEY": "The account key",
+        "AZURE_STORAGE_SAS_TOKEN": "A shared access signature (SAS) token",
+        "AZURE_TENANT_ID, AZURE_CLIENT_ID, AZURE_CLIENT_SECRET": "The credentials of a service principal",
+        "AZURE_STORAGE_ENDPOINT, AZURE_ENDPOINT": "The endpoint of an Azure-compatible service",
     },
     "Programs": {
-        "COLUMNS": "the width of tables, where the output is no terminal",
-        "DISPLAY, WAYLAND_DISPLAY": "whether `moot play` opens a browser on Linux",
-        "GRPC_VERBOSITY": "messages of gRPC itself; `moot` sets it to `ERROR`, if it is not set",
-        "PYTHONHASHSEED": "`moot chaos sim` sets it to 0, if it is not set, so that a run can be repeated",
-        "PYTHONOPTIMIZE": "`moot` runs without it, because replicas must have the same assertions and docstrings",
+        "COLUMNS": "The width of tables when the output is not a terminal",
+        "DISPLAY, WAYLAND_DISPLAY": "On Linux, `moot play` opens a browser only if one of these is set",
+        "GRPC_VERBOSITY": "The log level of gRPC. `moot` defaults it to `ERROR`",
+        "PYTHONHASHSEED": "`moot chaos sim` defaults it to 0, so that runs are reproducible",
+        "PYTHONOPTIMIZE": "Ignored by `moot`, because all replicas must have the same assertions and docstrings",
     },
 }
-"""Variables that are no settings, by name or several names, with their meanings."""
+"""The environment variables that are not settings, with their meanings. A key can list several names."""
 _UNITS: Final = {"TiB": 40, "GiB": 30, "MiB": 20, "KiB": 10, "B": 0}
 
 
 def page() -> str:
-    """docs/settings.md, as Markdown."""
+    """Return docs/settings.md as Markdown."""
     described = {setting.name: setting for setting in settings()}
     lines = [_HEAD]
     for title, names in GROUPS.items():
-        lines += [f"## {title}", "", "| setting | default | values | change | |", "|---|---|---|---|---|"]
+        lines += [f"## {title}", "", "| Setting | Default | Values | Change | Description |", "|---|---|---|---|---|"]
         lines += [_row(described[name]) for name in names]
         lines.append("")
     lines += ["## Other environment variables", ""]
     for title, variables in VARIABLES.items():
-        lines += [f"### {title}", "", "| variable | |", "|---|---|"]
+        lines += [f"### {title}", "", "| Variable | Description |", "|---|---|"]
         lines += [f"| `{names.replace(', ', '`, `')}` | {meaning} |" for names, meaning in variables.items()]
         lines.append("")
     return "\n".join(lines).rstrip("\n") + "\n"
@@ -178,7 +178,7 @@ def _values(setting: Setting) -> str:
 
 
 def _size(count: Any) -> str:
-    """A number of bytes as it may stand in a `moot.toml`, between quotes."""
+    """Format a byte count in the syntax of `moot.toml`, without the quotes."""
     whole = (f"{count >> bits} {unit}" for unit, bits in _UNITS.items() if count >> bits and count % (1 << bits) == 0)
     return next(whole, "0")
 

@@ -24,7 +24,7 @@ from cluster.overview.words import numbers
 
 TRANSFER_TIMEOUT_S: Final = 30.0
 
-ShardNumber = Annotated[int, typer.Argument(help="The shard's number, as `moot shards list` shows it.", min=0, metavar="SHARD")]
+ShardNumber = Annotated[int, typer.Argument(help="Shard number, as shown by `moot shards list`.", min=0, metavar="SHARD")]
 
 
 # list
@@ -34,16 +34,16 @@ ShardNumber = Annotated[int, typer.Argument(help="The shard's number, as `moot s
 def list_(
     cluster: Cluster,
     halted: Annotated[
-        bool, typer.Option("--halted", help="Only shards that have stopped applying commands on a node, and why.")
+        bool, typer.Option("--halted", help="List only shards that have stopped applying commands on a node, with the cause.")
     ] = False,
 ) -> Exit:
     """List the shards with their leaders and replicas.
 
-    Each shard is shown as its leader knows it. Shard 0 belongs to the cluster itself. A replica that receives the log and does
-    not vote is shown as a learner: it is being moved, see `moot shards show`. The numbers of shards tell the order in which
-    they were made. They do not tell which hashes a shard owns: after a split the old shard keeps the lower half.
+    Each shard is shown as its leader reports it. Shard 0 is the system shard. A non-voting replica is marked as a learner and
+    is part of a move; see `moot shards show`. Shards are numbered in order of creation, not by hash range: after a split, the
+    original shard keeps the lower half.
 
-    Exit codes: 0. With --halted 1 if there are such shards. 3 if no node answers.
+    Exit codes: 0 success. 1 some shards are halted (--halted). 3 no node is reachable.
 
     Example: moot shards list
     """
@@ -55,7 +55,7 @@ def list_(
     shown = table(">shard", "hashes", "leader", ">term", "replicas", ">committed", ">applied")
     for row in rows:
         leader = styled(row["leader"], "bold") if row["leader"] else styled("none", "red")
-        span = "the cluster's own" if row["shard"] == 0 else f"{row['hash_begin']:08x}-{row['hash_end'] - 1:08x}"
+        span = "system shard" if row["shard"] == 0 else f"{row['hash_begin']:08x}-{row['hash_end'] - 1:08x}"
         shown.add(row["shard"], span, leader, row["term"], replicas_cell(row), row["commit_index"], row["applied_index"])
     out.print(shown)
     for row in rows:
@@ -66,14 +66,14 @@ def list_(
 
 
 def planned(shard: int, split: dict[str, Any]) -> str:
-    """A planned split as a sentence."""
-    return f"shard {shard} is being divided at {split['at']:08x}: shard {split['child']} gets what is from there on"
+    """Describe a planned split in one sentence."""
+    return f"shard {shard} is being split at {split['at']:08x}: shard {split['child']} gets the upper range"
 
 
 async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
-    """The newest knowledge about each shard, and the version of the newest shard map.
+    """Return the most recent status of each shard, and the newest shard map version.
 
-    Leader and progress come from the replica that knows most, the owned hashes from the newest map.
+    The leader and progress come from the most up-to-date replica, and the hash range from the newest map.
     """
     answers = await cluster.ask_all("ListShards")
     best: dict[int, tuple[tuple[bool, int, int], Any]] = {}
@@ -109,7 +109,7 @@ def _list_halted(addresses: list[Place]) -> Exit:
 
 
 def tell_lost_quorums(lost: Sequence[Lost]) -> None:
-    """Print the shards without a quorum, grouped by the nodes that they miss, and what to do."""
+    """Print the shards without a quorum, grouped by their missing nodes, with the suggested action."""
     by_missing: dict[tuple[str, ...], list[int]] = {}
     for each in lost:
         by_missing.setdefault(tuple(each["missing"]), []).append(each["shard"])
@@ -123,11 +123,11 @@ def tell_lost_quorums(lost: Sequence[Lost]) -> None:
 
 @command
 def show(cluster: Cluster, shard: ShardNumber) -> Exit:
-    """Show the replicas of a shard, their progress, and moves, splits and transfers in progress.
+    """Show the replicas of a shard, their replication progress, and any move, split or transfer in progress.
 
-    The leader answers. If there is no leader, the replica with the newest configuration does.
+    The data comes from the leader, or from the replica with the newest configuration if there is no leader.
 
-    Exit codes: 0. 1 if the shard has no leader now. 3 if no node answers. 4 if there is no such shard.
+    Exit codes: 0 success. 1 the shard has no leader now. 3 no node is reachable. 4 no such shard.
 
     Example: moot shards show 3
     """
@@ -150,7 +150,7 @@ def _print_configuration(row: dict[str, Any]) -> None:
     owns = f", owns {row['hash_begin']:08x}-{row['hash_end'] - 1:08x}" if row["hash_end"] else ""
     log = f"log to {row['last_index']}, committed to {row['commit_index']}"
     say(Text.assemble(f"shard {row['shard']}{owns}, ", leader), hint=f"{log}\n")
-    shown = table("node", "state", "role", ">replica", ">has entries to", ">lacks")
+    shown = table("node", "state", "role", ">replica", ">match index", ">lacks")
     for member in row["members"]:
         role = member["role"] + (", outgoing" if member["outgoing"] else "")
         name = styled(member["node_id"] or "?", "bold")
@@ -164,19 +164,19 @@ def _what_is_under_way(row: dict[str, Any]) -> list[str]:
     told = []
     learners = [member["node_id"] for member in row["members"] if member["role"] == "learner" and not member["outgoing"]]
     if row["joint"]:
-        told.append("voters are being exchanged; the leader ends this by itself")
+        told.append("voters are being replaced (joint consensus); the leader completes this automatically")
     elif not row["committed"]:
         told.append(f"the configuration of entry {row['configuration_index']} is not committed yet")
     voter = next((member["node_id"] for member in row["members"] if member["role"] != "learner"), "NODE")
     told += [
-        f"{learner} learns and does not vote: a move stands half way. The same `moot shards move` again finishes it; "
-        f"this takes it back: moot shards move {row['shard']} --from {learner} --to {voter}"
+        f"{learner} is a learner: a move is incomplete. Repeat `moot shards move` to finish it, or undo it with: moot"
+        f" shards move {row['shard']} --from {learner} --to {voter}"
         for learner in learners
     ]
     if row["split"]:
         told.append(planned(row["shard"], row["split"]))
     if row["transferring_to"]:
-        told.append(f"leadership is being handed to {row['transferring_to']}")
+        told.append(f"leadership is being transferred to {row['transferring_to']}")
     return told
 
 
@@ -187,20 +187,18 @@ def _what_is_under_way(row: dict[str, Any]) -> list[str]:
 def transfer(
     cluster: Cluster,
     shard: ShardNumber,
-    to: Annotated[
-        str, typer.Option("--to", help="The next leader. Default: the voter with the longest log.", metavar="NODE")
-    ] = "",
+    to: Annotated[str, typer.Option("--to", help="Target node. Default: the voter with the longest log.", metavar="NODE")] = "",
     timeout: Annotated[
-        float, typer.Option("--timeout", help="Seconds until the command gives up.", min=0.1)
+        float, typer.Option("--timeout", help="Time to wait for the transfer, in seconds.", min=0.1)
     ] = TRANSFER_TIMEOUT_S,
 ) -> Exit:
-    """Transfer the leadership of a shard to another voter, before maintenance or to spread load.
+    """Transfer the leadership of a shard to another voter, before maintenance or to balance load.
 
-    During the transfer the leader takes no new commands; clients wait for a moment and lose nothing. If the other voter cannot
-    catch up within an election timeout, the old leader continues.
+    During the transfer, the leader accepts no new commands; clients are delayed briefly but lose nothing. If the target cannot
+    catch up within an election timeout, the old leader stays.
 
-    Exit codes: 0 the node leads the shard. 1 another node leads it. 3 no leader answers. 4 refused: no such shard, or the node
-    is not a voter of it.
+    Exit codes: 0 the target leads the shard. 1 another node leads it. 3 no leader is reachable. 4 rejected: no such shard, or
+    the target is not a voter.
 
     Example: moot shards transfer 3 --to n2
     """
@@ -209,18 +207,18 @@ def transfer(
     done = run(_transfer(addresses, shard, successor, timeout))
     if_json({"shard": shard, **row_of(done)})
     if not done.done:
-        say(f"shard {shard} was not handed to {done.to_node}: {done.leader or 'nobody'} leads it; nothing is lost by that")
+        say(f"shard {shard} was not transferred to {done.to_node}: {done.leader or 'nobody'} leads it; no data is lost")
     elif done.from_node == done.to_node:
-        say(f"{done.to_node} led shard {shard} already")
+        say(f"{done.to_node} already leads shard {shard}")
     else:
         say(f"shard {shard}: {done.from_node} handed over to {done.to_node}, which leads in term {done.term}")
     return Exit.DONE if done.done else Exit.NO
 
 
 async def _transfer(addresses: list[Place], shard: int, to: str, timeout_s: float) -> Any:
-    """Transfer the leadership and wait for the end.
+    """Transfer the leadership and wait for the result.
 
-    If an answer is lost, the repeated call reaches the new leader, which answers.
+    If the response is lost, the retry reaches the new leader, which responds.
     """
     leader = ShardLeader(shard, await gateways(addresses), time.monotonic() + timeout_s)
     return await leader.ask("TransferLeader", to_node=to)
@@ -233,20 +231,21 @@ async def _transfer(addresses: list[Place], shard: int, to: str, timeout_s: floa
 def isolate(
     cluster: Cluster,
     shard: ShardNumber,
-    index: Annotated[int, typer.Argument(help="The Raft index of the entry.", min=1)],
-    offset: Annotated[int, typer.Argument(help="The command's place in the entry, from 0.", min=0)],
-    reason: Annotated[str, typer.Option("--reason", help="Why; it is kept for the audit.")],
+    index: Annotated[int, typer.Argument(help="Raft index of the entry.", min=1)],
+    offset: Annotated[int, typer.Argument(help="Zero-based offset of the command in the entry.", min=0)],
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded for auditing.")],
     unsafe: Annotated[
-        bool, typer.Option("--unsafe", help="Go on although a replica may have acknowledged the command, which is lost then.")
+        bool, typer.Option("--unsafe", help="Proceed even if a replica may have acknowledged the command, which is then lost.")
     ] = False,
 ) -> None:
-    """Skip one command that halts a shard or keeps a document parked, and freeze its document.
+    """Skip a poison command that halts a shard or keeps a document parked, and freeze its document.
 
-    All replicas answer the command with POISONED and do not run it. All other documents continue. `moot status` shows which
-    command to isolate. It is refused if a replica has applied the command, because that replica rebuilds the halted ones. If a
-    replica does not answer, it needs --unsafe, and the document continues in a higher epoch.
+    All replicas fail the command with POISONED without running it, and all other documents continue. `moot status` shows which
+    command to isolate. The request is rejected if a replica has applied the command, because the halted replicas can be rebuilt
+    from that replica. If a replica is unreachable, --unsafe is required, and the document continues in a higher epoch.
 
-    Exit codes: 0 isolated. 3 no node answers, or no majority. 4 refused. 5 not known: look with --halted.
+    Exit codes: 0 isolated. 3 no node is reachable, or there is no quorum. 4 rejected. 5 outcome unknown: check `moot shards
+    list --halted`.
 
     Example: moot shards isolate 3 1042 0 --reason "regular expression runs for ever"
     """
@@ -254,4 +253,4 @@ def isolate(
     place = {"shard": shard, "raft_index": index, "offset": offset, "document": done.document}
     if_json({**place, "isolated": True, "asked": done.node, "epoch": done.epoch or None})
     frozen = f"{done.document or 'its document'} is frozen" + (f" in epoch {done.epoch}" if done.epoch else "")
-    say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen}, all others go on")
+    say(f"isolated command {offset} of entry {index} of shard {shard}; {frozen}, and other documents continue")

@@ -1,8 +1,8 @@
 """`moot shards move`: moves a replica to another node while its shard keeps serving.
 
-The leader of the shard does the work, one step for each call, and computes each step from the current configuration. This
-command only repeats the call and shows the progress. So it may be interrupted, run twice, or meet another leader, and it
-stores nothing between runs.
+The shard's leader performs one step per call, and derives each step from the current configuration. This command only repeats
+the call and shows the progress. It is stateless, so it tolerates being interrupted or run twice, and it survives leader
+changes.
 """
 
 from __future__ import annotations
@@ -32,21 +32,21 @@ POLL_MS_MIN: Final = 20
 POLL_MS_MAX: Final = 1_000
 TROUBLE_PAUSE_MS: Final = 100
 _SENTENCES: Final = {
-    "adding": "the new replica is made a learner",
-    "catching_up": "the learner receives what it lacks",
-    "handing_over": "the leader, whose replica goes, hands over",
-    "exchanging": "the learner gets its vote and the old replica loses its own",
+    "adding": "the new replica is added as a learner",
+    "catching_up": "the learner catches up",
+    "handing_over": "the outgoing leader transfers its leadership",
+    "exchanging": "the learner replaces the old replica as a voter",
     "removing": "the old replica is removed",
-    "recording": "the new place is written to the shard map",
+    "recording": "the shard map is updated",
 }
 
 
 @dataclass(slots=True)
 class Progress:
-    """The progress of a move, from the answers of the shard's leaders.
+    """The progress of a replica move, as reported by the shard's leader.
 
-    stage_ms: how long each stage took as seen from here, in order. A stage may come again after a change of leaders.
-    ended_ms: how long the last finished stage took.
+    stage_ms: the duration of each stage as measured by this command, in order. A stage can recur after a leader change.
+    ended_ms: the duration of the last completed stage.
     """
 
     shard: int
@@ -64,7 +64,7 @@ class Progress:
     done: bool = False
 
     def heard(self, answer: Any) -> str:
-        """Take an answer of the leader. Returns the name of the stage that has ended, or an empty text."""
+        """Record a response from the leader. Returns the name of the stage that just ended, or ""."""
         stage = str(value_of(answer, "stage"))
         self.leader = answer.leader
         self.waiting_for = answer.waiting_for
@@ -87,7 +87,7 @@ class Progress:
 
     def sentence(self) -> str:
         """The current state of the move, on one line."""
-        parts = [_SENTENCES.get(self.stage, self.stage or "the shard's leader is asked")]
+        parts = [_SENTENCES.get(self.stage, self.stage or "contacting the shard's leader")]
         if self.lag_entries:
             parts.append(f"{counted(self.lag_entries, 'entry', 'entries')} to go")
         if self.waiting_for:
@@ -99,25 +99,28 @@ class Progress:
 def move(
     cluster: Cluster,
     shard: ShardNumber,
-    leaving: Annotated[str, typer.Option("--from", help="The node that gives its replica away.", metavar="NODE")],
+    leaving: Annotated[str, typer.Option("--from", help="Source node.", metavar="NODE")],
     joining: Annotated[
-        str, typer.Option("--to", help="The node that gets the replica. It must not have one yet.", metavar="NODE")
+        str, typer.Option("--to", help="Target node. It must not already have a replica of the shard.", metavar="NODE")
     ],
-    force: Annotated[bool, typer.Option("--force", help="Begin even if the new node looks dead.")] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds until this stops waiting.", min=0.1)] = MOVE_TIMEOUT_S,
+    force: Annotated[bool, typer.Option("--force", help="Start even if the target node appears to be dead.")] = False,
+    timeout: Annotated[
+        float, typer.Option("--timeout", help="Time to wait for the move, in seconds.", min=0.1)
+    ] = MOVE_TIMEOUT_S,
 ) -> None:
-    """Move a replica of a shard to another node, while the shard keeps serving.
+    """Move a replica of a shard to another node while the shard keeps serving.
 
-    First the new replica receives all data as a learner, without a vote. Then it replaces the old replica as a voter, in one
-    step that needs a majority of the old voters and of the new voters. Then the old replica is deleted. The shard never has
-    fewer voters than before. If the old replica leads the shard, it transfers the leadership first.
+    The new replica first catches up as a non-voting learner. It then replaces the old replica as a voter through joint
+    consensus, which requires a majority of both the old and the new voters. Finally, the old replica is deleted. The number of
+    voters never decreases. If the old replica is the leader, it transfers its leadership first.
 
-    You may interrupt the command at any time; the shard keeps serving. `moot shards show` shows the state of the move, and the
-    same command continues it. After the end the same command changes nothing. To undo a move before the new replica votes, move
-    from the new node to the old node.
+    You can interrupt the command at any time. `moot shards show` shows the state of the move, and running the command again
+    resumes it. Repeating a completed move has no effect. To undo a move before the new replica becomes a voter, move from the
+    new node back to the old node.
 
-    Exit codes: 0 moved, now or before. 1 not finished in time: run it again. 3 no node answers, or the shard has no leader.
-    4 refused, nothing changed: no such shard or node, nothing to move, or another change must end first. 130 interrupted.
+    Exit codes: 0 moved, or already moved. 1 timed out: run the command again. 3 no node is reachable, or the shard has no
+    leader. 4 rejected, nothing changed: no such shard or node, nothing to move, or another change is in progress. 130
+    interrupted.
 
     Example: moot shards move 3 --from n1 --to n4
     """
@@ -125,8 +128,8 @@ def move(
     leaving, joining = (cluster.node_id(name) for name in (leaving, joining))
     if leaving == joining:
         raise WrongUsage(
-            f"{leaving} cannot take the place of itself",
-            state="nothing was asked",
+            f"cannot move a replica from {leaving} to the same node",
+            state="nothing was sent",
             next_step=f"moot shards show {shard}; moot nodes",
         )
     progress = Progress(shard, leaving, joining)
@@ -156,7 +159,7 @@ def _row(progress: Progress) -> dict[str, Any]:
 
 
 def _half_way(progress: Progress) -> str:
-    return f"moot shards show {progress.shard} says where it stands, the same command again goes on"
+    return f"moot shards show {progress.shard} shows the progress; repeat the command to resume"
 
 
 async def _shown(addresses: list[Place], progress: Progress, timeout_s: float, force: bool) -> None:
@@ -178,9 +181,9 @@ async def _shown(addresses: list[Place], progress: Progress, timeout_s: float, f
 async def _drive(
     addresses: list[Place], progress: Progress, timeout_s: float, force: bool, tell: Callable[[str], None]
 ) -> None:
-    """Ask the leader for one step after the other until the move is done.
+    """Request steps from the leader until the move is complete.
 
-    Raises ClusterError for a refusal, CommandFailed when the time is over.
+    Raises ClusterError if the move is rejected, and CommandFailed on a timeout.
     """
     deadline = progress.began + timeout_s
     leader = ShardLeader(progress.shard, await gateways(addresses), deadline)
@@ -199,7 +202,7 @@ async def _drive(
             raise CommandFailed(
                 f"shard {progress.shard}: not moved from {progress.leaving} to {progress.joining} within {timeout_s:g} s; "
                 f"{progress.sentence()}",
-                state="the shard goes on serving, and the move stands where it stood",
+                state="the shard keeps serving, and the move can be resumed",
                 next_step=_half_way(progress),
                 reason="NOT_DONE",
             )

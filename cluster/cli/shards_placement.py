@@ -1,4 +1,4 @@
-"""`moot shards why`, `freeze`, `thaw`: explains and stops the automatic placement of replicas and leaders."""
+"""`moot shards why`, `freeze`, `thaw`: explains, pauses and resumes the automatic placement of replicas and leaders."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from cluster.overview.rows import row_of
 from cluster.overview.words import counted, duration, numbers
 
 Wanted = Annotated[
-    int | None, typer.Argument(help="Only this shard, by its number in `moot shards list`.", min=0, metavar="SHARD")
+    int | None,
+    typer.Argument(help="Shard number, as shown by `moot shards list`. Default: all shards.", min=0, metavar="SHARD"),
 ]
 
 
 def summary(row: dict[str, Any]) -> str:
-    """The moves in progress and the waiting shards, on one line; empty if there are none."""
+    """Summarize the running moves and the waiting shards on one line. Returns "" if there are none."""
     if row["standstill"]:
-        return f"nothing moves by itself: {row['standstill']}"
+        return f"automatic moves are paused: {row['standstill']}"
     if not row["moves_running"] and not row["shards"]:
         return ""
     parts = [counted(row["moves_running"], "replica moves", "replicas move")] if row["moves_running"] else []
@@ -38,20 +39,20 @@ def summary(row: dict[str, Any]) -> str:
 
 @command
 def why(cluster: Cluster, shard: Wanted = None) -> Exit:
-    """Show which shards are moved or split automatically, and why.
+    """Show which shards are being moved or split automatically, and why.
 
-    Each listed shard has one of these states. All other shards are as they should be.
+    Shards that need no action are not listed. Each listed shard is in one of these states:
 
-    - moving: a replica or the leadership moves to another node.
-    - dividing: the shard is being split, because it is too large or too busy, or because of `moot shards split`.
-    - waiting: it will move by itself, later.
-    - blocked: it can move only after somebody helps.
-    - busy: it has more load than one shard should have, and a split would not help.
-    - frozen: see `moot shards freeze`.
-    - unknown: its leader has not reported, or it has no leader.
+    - moving: a replica or the leadership is moving to another node.
+    - dividing: the shard is being split because of its size or load, or by `moot shards split`.
+    - waiting: the shard will move automatically later.
+    - blocked: the shard cannot move without operator action.
+    - busy: the shard is overloaded, and a split would not help.
+    - frozen: automatic moves are paused by `moot shards freeze`.
+    - unknown: the shard has no leader, or its leader has not reported.
 
-    Exit codes: 0 all shards are as they should be, or only busy. 1 a shard is in another state. 3 the leader of shard 0 does
-    not answer. 4 no such shard.
+    Exit codes: 0 no shard is listed, except busy ones. 1 a shard is in another state. 3 the leader of shard 0 is unreachable. 4
+    no such shard.
 
     Example: moot shards why 3
     """
@@ -60,8 +61,8 @@ def why(cluster: Cluster, shard: Wanted = None) -> Exit:
     except NotLeader as error:
         raise CommandFailed(
             error.message,
-            state="nothing was asked to change",
-            next_step="shard 0 has no leader: moot shards list shows who is missing, and what can be done",
+            state="nothing changed",
+            next_step="shard 0 has no leader: moot shards list shows the missing nodes and what to do",
             code=Exit.UNREACHABLE,
             reason="NO_LEADER",
         ) from error
@@ -76,10 +77,10 @@ def why(cluster: Cluster, shard: Wanted = None) -> Exit:
 
 def _print(row: dict[str, Any], shard: int | None) -> None:
     if row["standstill"]:
-        say(f"nothing moves by itself: {row['standstill']}", "yellow")
+        say(f"automatic moves are paused: {row['standstill']}", "yellow")
     if not row["shards"]:
         if shard is None and not row["standstill"] and not row["settled"]:
-            say("replicas are unevenly spread, and will move once no node has changed for a while")
+            say("replicas are unevenly spread, and will be rebalanced once the set of nodes is stable")
         elif not row["standstill"]:
             what = "every replica is" if shard is None else f"every replica of shard {shard} is"
             say(f"{what} where it should be", hint=f"{row['controller']} decides")
@@ -99,13 +100,13 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
 
 @changing("moot shards why")
 def freeze(cluster: Cluster, shard: Wanted = None) -> None:
-    """Stop automatic moves of replicas and leaders, for all shards or for one.
+    """Pause automatic moves of replicas and leaders, for one shard or for all.
 
-    Use it while you work on the cluster, or to keep a shard where you moved it by hand. `moot shards thaw` ends it. Moves that
-    have begun stop where they are: a learner keeps receiving the log and gets no vote. Elections continue. The replicas of a
-    dead node are not rebuilt, so do not forget to thaw.
+    Use this while you work on the cluster, or to keep a shard where you placed it manually. Moves in progress are suspended: a
+    learner keeps receiving the log but is not promoted. Elections still happen. The replicas of a dead node are not rebuilt, so
+    remember to run `moot shards thaw`.
 
-    Exit codes: 0 frozen now, or before. 3 no node answers. 4 no such shard.
+    Exit codes: 0 frozen, or already frozen. 3 no node is reachable. 4 no such shard.
 
     Example: moot shards freeze 3
     """
@@ -114,11 +115,11 @@ def freeze(cluster: Cluster, shard: Wanted = None) -> None:
 
 @changing("moot shards why")
 def thaw(cluster: Cluster, shard: Wanted = None) -> None:
-    """Allow automatic moves of replicas and leaders again.
+    """Resume automatic moves of replicas and leaders.
 
-    Without a shard it ends a freeze of all shards. A shard that was frozen by its number stays frozen until it is named.
+    Without a shard number, this ends the cluster-wide freeze. A shard that was frozen individually must be thawed individually.
 
-    Exit codes: 0 thawed now, or before. 3 no node answers. 4 no such shard.
+    Exit codes: 0 thawed, or not frozen. 3 no node is reachable. 4 no such shard.
 
     Example: moot shards thaw
     """

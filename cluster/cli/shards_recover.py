@@ -1,6 +1,6 @@
-"""`moot shards recover`: restores shards that have lost the majority of their voters for good.
+"""`moot shards recover`: recovers shards from permanent quorum loss.
 
-This module reads the options and prints the plan. `cluster.overview.recovery` has the procedure.
+This module parses the options and prints the plan. The procedure is in `cluster.overview.recovery`.
 """
 
 from __future__ import annotations
@@ -34,54 +34,61 @@ def recover(
     cluster: Cluster,
     lost: Annotated[
         list[str] | None,
-        typer.Option("--lost", help="Nodes that are gone for good: n2,n3. Name all nodes that do not answer.", metavar="NODES"),
+        typer.Option(
+            "--lost", help="Permanently lost nodes, such as n2,n3. Must include every unreachable node.", metavar="NODES"
+        ),
     ] = None,
-    reason: Annotated[str, typer.Option("--reason", help="Why; it is kept for the audit.")] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded for auditing.")] = "",
     unsafe: Annotated[
-        bool, typer.Option("--unsafe", help="Confirm that data which only the lost nodes have is given up.")
+        bool, typer.Option("--unsafe", help="Confirm that data held only by the lost nodes is discarded.")
     ] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
     shard: Annotated[
-        list[int] | None, typer.Option("--shard", help="Only this shard; repeat it for several.", metavar="SHARD", min=0)
+        list[int] | None,
+        typer.Option(
+            "--shard", help="Shard to recover. Can be repeated. Default: all that lost their quorum.", metavar="SHARD", min=0
+        ),
     ] = None,
     archive: Annotated[
         str,
         typer.Option(
-            "--archive", help="The setting `archive` of the nodes: bring back what it has, and no survivor.", metavar="STORE"
+            "--archive",
+            help="Archive from which to recover data that no survivor has, as in the nodes' `archive` setting.",
+            metavar="STORE",
         ),
     ] = "",
     key_file: KeyFile = "",
     machine: MachineCredentials = False,
     give_up: Annotated[
-        bool, typer.Option("--give-up", help="Continue even if no copy of some shards is left. They begin empty.")
+        bool, typer.Option("--give-up", help="Continue even if some shards have no surviving copy. They restart empty.")
     ] = False,
     skip_unreadable: Annotated[
-        bool, typer.Option("--skip-unreadable", help="Continue even if unreadable objects of the archive may have more.")
+        bool, typer.Option("--skip-unreadable", help="Continue even if unreadable archive objects may contain more data.")
     ] = False,
     accept_less: Annotated[
-        bool, typer.Option("--accept-less", help="Continue an interrupted recovery even if the new plan keeps less.")
+        bool, typer.Option("--accept-less", help="Resume an interrupted recovery even if the new plan keeps less data.")
     ] = False,
     listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
 ) -> None:
-    """Restore shards that have lost the majority of their voters for good. Commands may be lost.
+    """Recover shards that have permanently lost their quorum. Acknowledged commands may be lost.
 
-    If a lost node can be started again, start it instead: then nothing is lost. This command is for disks that are gone. Each
-    shard continues from the surviving replica with the newest log. Commands that were answered and that no survivor has are
-    lost, unless the cluster has an archive: --archive brings back all but its last seconds. The documents continue in a later
-    epoch, so that clients which saw lost commands get the whole view again.
+    Use this command only if disks are gone. If a lost node can be restarted, restart it instead, which loses nothing. Each
+    shard continues from the surviving replica with the most recent log. Acknowledged commands that no survivor has are lost,
+    unless the cluster has an archive: --archive recovers all but the last few seconds. Documents continue in a later epoch, so
+    clients that saw lost commands receive the full view again.
 
-    The named nodes can never join the cluster again, whatever their disks still hold: such a node stops when it is started. The
-    command is refused, and changes nothing, if a named node is still heard by another node, if a node does not answer and is
-    not named, or if the shards have their majority.
+    The lost nodes are fenced permanently, even if their disks are intact, and exit if they are started. The command is rejected
+    without changes if another node can still reach a node listed as lost, if an unreachable node is not listed, or if the
+    shards still have a quorum.
 
-    If the only voter of a shard has lost a part of its log, no node is lost: pass --shard without --lost.
+    If the only voter of a shard has lost part of its log, no node is lost: pass --shard without --lost.
 
-    You may interrupt it at any time; the same command continues with a new plan, and asks first if it runs in a terminal.
-    Elsewhere it refuses a plan that keeps less than the interrupted one, unless you add --accept-less. Afterwards the cluster
-    rebuilds the other replicas. Until then each shard has only one copy (moot status --wait-healthy).
+    You can interrupt the command at any time. Running it again resumes with a new plan, after a confirmation prompt in a
+    terminal. Without a terminal, a plan that keeps less data than the interrupted one requires --accept-less. After recovery,
+    each shard has a single replica until the cluster rebuilds the others (see `moot status --wait-healthy`).
 
-    Exit codes: 0 every shard with a survivor serves, or --dry-run has made a plan. 1 not finished: run it again. 2 --unsafe or
-    --reason is missing. 3 no node answers. 4 refused, nothing changed.
+    Exit codes: 0 every shard with a survivor is serving, or the plan was printed (--dry-run). 1 not finished: run the command
+    again. 2 --unsafe or --reason is missing. 3 no node is reachable. 4 rejected, nothing changed.
 
     Example: moot shards recover --unsafe --lost n2,n3 --reason "rack 4 burnt down"
     """
@@ -113,27 +120,27 @@ def recover(
     lacks = {"archive_problems": dict(work.problems), "files_unarchived": work.files_unarchived}
     if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, **lacks})
     if dry_run:
-        say("\nnothing changed", hint="--unsafe --reason TEXT instead of --dry-run does it")
+        say("\nnothing changed", hint="to run it, replace --dry-run with --unsafe --reason TEXT")
     else:
-        back = f"{', '.join(plan.lost)} never come back; " if plan.lost else ""
-        say(f"\n{back}replicas are rebuilt by themselves", hint="moot status --wait-healthy")
+        back = f"{', '.join(plan.lost)} can never rejoin; " if plan.lost else ""
+        say(f"\n{back}replicas are rebuilt automatically", hint="moot status --wait-healthy")
 
 
 def _named(lost: list[str] | None, *, asked: bool, unsafe: bool, needed: bool) -> list[str]:
-    """The names of the lost nodes, which may be none unless `needed`. Raises CommandFailed unless the loss is confirmed."""
+    """Return the lost nodes, which may be empty unless `needed`. Raises CommandFailed unless the loss was confirmed."""
     names = [part.strip() for each in lost or [] for part in each.split(",") if part.strip()]
     if asked and (names or not needed):
         return names
     missing = "--lost NODES" if needed and not names else "--reason TEXT" if unsafe else "--unsafe"
     raise WrongUsage(
-        f"{missing} is missing: this gives up what only the lost nodes have",
+        f"{missing} is missing: recovery discards data that only the lost nodes have",
         state="nothing changed",
         next_step="--dry-run shows what would be done; starting the nodes again loses nothing",
     )
 
 
 def _lost_node(name: str, cluster: Cluster) -> str:
-    """The id of a lost node. A local cluster forgets it after the recovery, and the same command may come again."""
+    """Resolve the ID of a lost node. An unknown name is accepted, because a local cluster drops the node after a recovery."""
     try:
         return cluster.node_id(name)
     except InvalidRequest:
@@ -141,7 +148,7 @@ def _lost_node(name: str, cluster: Cluster) -> str:
 
 
 def _check_none_dead(plan: RecoveryPlan, *, offer: bool) -> None:
-    """Raise CommandFailed if no copy of some shard is left. offer: whether there is an archive, which was not read."""
+    """Raise CommandFailed if a shard has no surviving copy. With `offer`, suggest the archive, which was not read."""
     if plan.dead:
         reserves = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.shard in plan.dead and each.stranded]
         raise Refused(
@@ -159,14 +166,15 @@ def _no_copy(plan: RecoveryPlan) -> str:
 
 
 def _confirm_again(plan: RecoveryPlan) -> None:
-    """Ask before an interrupted recovery continues. The operator typed `--unsafe` for the first plan, and a source may have
-    been lost since then. Raises Refused.
+    """Ask for confirmation before resuming an interrupted recovery. Raises Refused.
+
+    The operator's `--unsafe` applied to the first plan, and a source may have been lost since then.
     """
     asks = in_terminal() and not wants_json()
     if plan.lowered and not asks:
         raise Refused(
-            f"this plan keeps less of {numbers(plan.lowered)} than that of the interrupted run",
-            next_step="bring back what the plan lacks, or read it with --dry-run and add --accept-less",
+            f"this plan keeps less of {numbers(plan.lowered)} than the plan of the interrupted run",
+            next_step="restore the missing source, or review the plan with --dry-run and add --accept-less",
             reason=NothingSurvives.reason,
         )
     if not (plan.barred and plan.shards and asks):
@@ -174,7 +182,7 @@ def _confirm_again(plan: RecoveryPlan) -> None:
     if not typer.confirm("An earlier run was interrupted, and this plan may keep less than that one. Continue?", err=True):
         raise Refused(
             "the recovery was not continued",
-            next_step="bring back what the plan lacks, and repeat the command",
+            next_step="restore the missing source, and repeat the command",
             reason="NOT_DONE",
         )
 
@@ -183,20 +191,20 @@ def _archive_of(place: ArchivePlace, advance: Callable[[], None], cluster: str) 
     """The archive of the cluster. Raises CommandFailed, ConfigurationInvalid and Unavailable."""
     if cluster not in place.clusters:
         raise WrongUsage(
-            "this cluster has no archive there",
+            "the store has no archive of this cluster",
             state="nothing changed",
-            next_step="name what the nodes have as `archive`: moot config show",
+            next_step="pass the `archive` setting of the nodes: moot config show",
         )
     return place.archive(cluster, advance)
 
 
 def _carry_out(work: Recovery, plan: RecoveryPlan, reason: str) -> RecoveryPlan:
-    """Raises CommandFailed."""
+    """Execute the plan. Raises CommandFailed."""
     try:
         return run(work.carry_out(plan, reason, lambda step: say(styled("  done", "green") + f"  {step}")))
     except RecoveryInterrupted as error:
         raise CommandFailed(
-            error.message, state=error.state, next_step="the same command again goes on from there", reason=error.reason
+            error.message, state=error.state, next_step="repeat the command to resume", reason=error.reason
         ) from None
 
 
@@ -229,7 +237,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
 
 
 def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> None:
-    """offer: whether there is an archive, which was not read."""
+    """Print the plan. With `offer`, suggest the archive, which was not read."""
     if not plan.shards:
         say("no shard is left to recover" + ("" if plan.done else "; the lost nodes are still to be removed"))
         return
@@ -244,10 +252,10 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
         if each.caution:
             say(f"shard {each.shard}: {each.caution}", "yellow")
     for shard, count in sorted(Counter(each.shard for each in erasures).items()):
-        say(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data comes back: erase it again", "yellow")
+        say(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data reappears: erase it again", "yellow")
     if plan.dead:
         say(f"{_no_copy(plan)}: all documents there are lost", "red")
-    say("\nlater entries are lost, even if their commands were acknowledged; what they erased comes back")
+    say("\nlater entries are lost, even if their commands were acknowledged; data that they erased reappears")
     say("files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them")
     if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:
         say(f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too")
@@ -257,14 +265,14 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
 
 
 def _origin(each: ShardRecovery) -> str:
-    """Where the documents of a shard come from."""
+    """Describe the source from which a shard is recovered."""
     local = {Origin.SURVIVOR: ["its replica"], Origin.PARENT: ["a replica from before its split"]}.get(each.origin, [])
     archived = [] if each.archived is None else [f"the archive, to {moment(each.archived.time_ms, seconds=True)} UTC"]
     return " and ".join(local + archived) or "nothing"
 
 
 def _list(addresses: list[Place]) -> None:
-    """Print earlier recoveries, the oldest first, as the first node that answers knows them."""
+    """Print earlier recoveries, oldest first, as reported by the first reachable node."""
 
     async def ask() -> Any:
         places = await gateways(addresses)

@@ -1,7 +1,7 @@
 """`moot shards split`: splits a shard in two while it keeps serving.
 
-The command has the cluster store the plan, then it watches. The leader of the shard carries the plan out, also after a change
-of leaders. So the command may be interrupted or run again.
+The command stores a split plan in the cluster and then polls its progress. The shard's leader executes the plan, even across
+leader changes, so the command can be interrupted or repeated.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ POLL_S: Final = 0.1
 
 @dataclass(slots=True)
 class Watched:
-    """The progress of a split.
+    """The progress of a shard split, as observed by `moot shards split`.
 
-    changed: whether this command made the plan. divided_ms: how long it took until the shard map had both shards.
+    changed: whether this command created the plan.
+    divided_ms: the time until the shard map contained both shards.
     """
 
     shard: int
@@ -46,7 +47,7 @@ class Watched:
     trouble: str = ""
 
     def heard(self, answer: Any) -> None:
-        """Take an answer of the leader."""
+        """Record a response from the leader."""
         self.answer = answer
         self.at = answer.at
         self.changed |= answer.changed
@@ -59,15 +60,15 @@ class Watched:
 
     @property
     def done(self) -> bool:
-        """Whether both shards serve."""
+        """Whether both shards are serving."""
         return bool(self.answer is not None and self.answer.divided and self.answer.leader and self.answer.child_leader)
 
     def sentence(self) -> str:
         """The current state of the split, on one line."""
         if self.answer is None:
-            return self.trouble or "the shard's leader is asked"
+            return self.trouble or "contacting the shard's leader"
         if not self.answer.divided:
-            return "the plan stands, and every replica prepares its half"
+            return "the plan is stored, and the replicas are preparing the split"
         return f"shard {self.answer.child_shard_id} elects its leader"
 
 
@@ -77,35 +78,39 @@ def split(
     shard: ShardNumber,
     at: Annotated[
         str,
-        typer.Option("--at", help="The first key hash of the new shard, as `moot shards list` writes them.", metavar="HASH"),
+        typer.Option(
+            "--at", help="First key hash of the new shard, in hexadecimal as shown by `moot shards list`.", metavar="HASH"
+        ),
     ] = "",
     at_key: Annotated[
-        str, typer.Option("--at-key", help="The new shard begins with the hash of this document.", metavar="SPACE/KEY")
+        str, typer.Option("--at-key", help="Document whose key hash is the first of the new shard.", metavar="SPACE/KEY")
     ] = "",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show where it would be split.")] = False,
-    wait: Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until both shards serve.")] = True,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds until this stops waiting.", min=0.1)] = SPLIT_TIMEOUT_S,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the split point.")] = False,
+    wait: Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until both shards are serving.")] = True,
+    timeout: Annotated[
+        float, typer.Option("--timeout", help="Time to wait for the split, in seconds.", min=0.1)
+    ] = SPLIT_TIMEOUT_S,
 ) -> None:
     """Split a shard in two.
 
-    The shard keeps its lower key hashes. The upper ones go to a new shard on the same nodes. Without --at both get about the
-    same number of bytes. Documents, sessions, alarms and open streams continue. Afterwards the cluster spreads the leaders and
-    replicas of both shards by itself.
+    The shard keeps the lower part of its hash range, and a new shard on the same nodes takes the upper part. By default, the
+    two parts have about the same size in bytes. Documents, sessions, alarms and open streams are not interrupted. Afterwards,
+    the cluster rebalances the leaders and replicas of both shards.
 
-    The cluster splits large and busy shards by itself (see `moot shards why`). Split a shard by hand before load that you
-    expect. Shards cannot be merged yet.
+    The cluster splits large and busy shards automatically (see `moot shards why`), so split manually only ahead of expected
+    load. Shards cannot be merged yet.
 
-    You may interrupt the command at any time: the plan is stored, and the shard's leader carries it out. The same command with
-    the same --at continues to wait.
+    You can interrupt the command at any time, because the plan is stored and the shard's leader executes it. To resume waiting,
+    repeat the command with the same --at.
 
-    Exit codes: 0 split, or planned with --no-wait. 1 not finished in time; the split continues. 3 no node answers, or the shard
-    or shard 0 has no leader. 4 refused, nothing changed: no such shard, nothing to split there, or a split elsewhere has begun.
+    Exit codes: 0 split, or planned (--no-wait). 1 timed out; the split continues. 3 no node is reachable, or the shard or shard
+    0 has no leader. 4 rejected, nothing changed: no such shard, invalid split point, or a split at another point has started.
     130 interrupted.
 
     Example: moot shards split 3
     """
     if at and at_key:
-        raise _misused("--at and --at-key both say where")
+        raise _misused("--at and --at-key are mutually exclusive")
     watched = Watched(shard, _hash_of(at) if at else None)
     if at_key:
         document = document_of(at_key)
@@ -124,21 +129,22 @@ def _hash_of(text: str) -> int:
     try:
         at = int(text.removeprefix("0x"), 16)
     except ValueError:
-        raise _misused(f"{text!r} is no key hash: eight hexadecimal digits, like 7fffffff") from None
+        raise _misused(f"{text!r} is not a key hash: expected eight hexadecimal digits, such as 7fffffff") from None
     if not 0 <= at < HASH_SPACE:
-        raise _misused(f"{text} is no key hash: they go to ffffffff")
+        raise _misused(f"{text} is not a key hash: the maximum is ffffffff")
     return at
 
 
 def _misused(what: str) -> CommandFailed:
-    return WrongUsage(what, state="nothing was asked", next_step="moot shards list shows hashes")
+    return WrongUsage(what, state="nothing was sent", next_step="moot shards list shows hashes")
 
 
 async def _drive(addresses: list[Place], watched: Watched, timeout_s: float, *, dry_run: bool, wait: bool) -> None:
-    """Find the hash to split at, make the plan, and watch until both shards serve.
+    """Find the split point, store the plan, and poll until both shards are serving.
 
-    The hash is found first. So a call that is repeated, because its answer was lost, asks for the same plan.
-    Raises ClusterError for a refusal, CommandFailed when the time is over or there is no leader.
+    The split point is fixed first, so that a retry after a lost response requests the same plan.
+
+    Raises ClusterError if the split is rejected, and CommandFailed on a timeout or if there is no leader.
     """
     deadline = watched.began + timeout_s
     places = await gateways(addresses)
@@ -160,8 +166,8 @@ async def _drive(addresses: list[Place], watched: Watched, timeout_s: float, *, 
                 return
         if time.monotonic() >= deadline:
             raise CommandFailed(
-                f"shard {watched.shard} is not divided within {timeout_s:g} s; {watched.sentence()}",
-                state="the shard goes on serving" + (", and the plan stands" if watched.answer is not None else ""),
+                f"shard {watched.shard} was not split within {timeout_s:g} s; {watched.sentence()}",
+                state="the shard keeps serving" + (", and the split is still planned" if watched.answer is not None else ""),
                 next_step=_goes_on(watched),
                 reason="NOT_DONE",
             )
@@ -170,7 +176,7 @@ async def _drive(addresses: list[Place], watched: Watched, timeout_s: float, *, 
 
 def _goes_on(watched: Watched) -> str:
     again = f"moot shards split {watched.shard}" + (f" --at {watched.at:08x}" if watched.at is not None else "")
-    return f"moot shards show {watched.shard} says where it stands; {again} goes on waiting"
+    return f"moot shards show {watched.shard} shows the progress; {again} resumes waiting"
 
 
 def _row(watched: Watched) -> dict[str, Any]:
@@ -199,6 +205,6 @@ def _print(watched: Watched, *, dry_run: bool) -> None:
         child = f"{answer.child_shard_id} from {at:08x}, led by {answer.child_leader}"
         before = "" if watched.changed else ", as decided before"
         both = f"{watched.shard}, led by {answer.leader}, and {child}{before}"
-        say(f"shard {watched.shard} is divided into {both}", hint=duration(watched.took_ms))
+        say(f"shard {watched.shard} is split into {both}", hint=duration(watched.took_ms))
     else:
-        say(f"shard {watched.shard} is to be divided at {at:08x}; the new one is {answer.child_shard_id}")
+        say(f"shard {watched.shard} will be split at {at:08x}; the new shard is {answer.child_shard_id}")

@@ -1,4 +1,4 @@
-"""`moot shards time`: shows how far the time of documents is ahead of the clocks, and makes that end sooner."""
+"""`moot shards time`: shows how far document time is ahead of the nodes' clocks, and speeds up the correction."""
 
 from __future__ import annotations
 
@@ -21,35 +21,37 @@ from cluster.overview.words import duration
 def time(
     cluster: Cluster,
     speed: Annotated[
-        int | None, typer.Option("--speed", help="How fast it passes until it is right, in percent.", min=10, max=90)
+        int | None,
+        typer.Option("--speed", help="Rate of document time during the correction, in percent of real time.", min=10, max=90),
     ] = None,
 ) -> Exit:
-    """Show how far the time of documents is ahead of the clocks, and correct it sooner.
+    """Show how far document time is ahead of the nodes' clocks, and speed up the correction.
 
-    If all clocks were ahead and were set right, the time of documents goes on from where it is: it never goes back, so whatever
-    documents have stored stays in order. Until the clocks have caught up it passes at 90 % of its speed, and two hours take 20.
-    With --speed 50 they take 4, but meanwhile an alarm in an hour rings after two. Set the clocks first.
+    The time that documents see is monotonic, so that stored timestamps stay in order. If all clocks were ahead and are then
+    corrected, document time advances at 90% of real time until the clocks catch up. A two-hour offset then takes 20 hours to
+    disappear. With --speed 50 it takes 4 hours, but meanwhile an alarm set for one hour fires after two. Correct the clocks
+    first.
 
-    A node that is started again forgets the speed. Then repeat the command.
+    The speed is not persisted, so repeat the command after a node restarts.
 
-    Exit codes: 0 done. 1 some nodes did not take the speed. 3 no node answers.
+    Exit codes: 0 success. 1 some nodes did not apply the speed. 3 no node is reachable.
 
     Example: moot shards time --speed 50
     """
     lacking, told = run(_ask(cluster, speed))
     if_json({**told, "nodes_lacking": lacking})
     if told["documents_ahead_ms"] <= DOCUMENTS_AHEAD_MS_MAX:
-        say("the time of documents is that of the clocks")
+        say("document time matches the clocks")
     else:
         ahead, left = duration(told["documents_ahead_ms"]), duration(told["documents_right_in_ms"])
-        say(f"the time of documents is {ahead} ahead of the clocks, and right in {left}")
+        say(f"document time is {ahead} ahead of the clocks, and will match them in {left}")
     if lacking:
-        say(f"{', '.join(lacking)}: no answer, or a release without this command; what is led there takes longer")
+        say(f"{', '.join(lacking)}: no response, or an older release; the correction is slower for shards led there")
     return Exit.NO if lacking else Exit.DONE
 
 
 async def _ask(cluster: Cluster, speed: int | None) -> tuple[list[str], dict[str, Any]]:
-    """The nodes that did not take the speed, and the time of documents afterwards."""
+    """Return the nodes that did not apply the speed, and the resulting state of document time."""
     places = await gateways(cluster.places)
     taken = await ask_all(places, "SetDocumentSpeed", speed_percent=speed) if speed is not None else {}
     answers = [each for each in (await ask_all(places, "GetStatus")).values() if not isinstance(each, ClusterError)]

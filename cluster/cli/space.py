@@ -17,11 +17,11 @@ from cluster.overview.rows import row_of, rows_of
 from cluster.overview.words import counted, moment
 from cluster.stubs.names import is_integer
 
-SpaceName = Annotated[str, typer.Argument(help="The space's name, the first half of a document's address.", metavar="NAME")]
+SpaceName = Annotated[str, typer.Argument(help="Space name: chat in chat/lobby.", metavar="NAME")]
 
 
 def checked_space(name: str) -> str:
-    """The name, if it is a legal name of a space. Raises CommandFailed."""
+    """Validate and return a space name. Raises CommandFailed."""
     try:
         check_space(name)
     except InvalidName as error:
@@ -33,7 +33,7 @@ def checked_space(name: str) -> str:
 def list_(cluster: Cluster) -> None:
     """List the deployed document types.
 
-    Exit codes: 0. 3 if no node answers.
+    Exit codes: 0 success. 3 no node is reachable.
 
     Example: moot space list
     """
@@ -57,19 +57,19 @@ def list_(cluster: Cluster) -> None:
 
 @command
 def show(cluster: Cluster, name: SpaceName) -> None:
-    """Show the versions, channels, visible fields and records of a space.
+    """Show the versions, channels, visible fields and record types of a space.
 
-    For each version it shows how many documents in memory use it. Documents on disk keep the code of their last command until
-    they are used again.
+    For each version, the command shows how many in-memory documents use it. Documents on disk keep the code of their last
+    command until their next use.
 
-    Exit codes: 0. 3 if no node answers. 4 if there is no such space.
+    Exit codes: 0 success. 3 no node is reachable. 4 no such space.
 
     Example: moot space show chat
     """
     checked_space(name)
     answer, counts, failed = run(_shown(cluster, name))
     schema = json.loads(answer.schema or b"{}")
-    # After a rollback the same code was deployed twice: its documents count for the later deployment.
+    # A rollback deploys the same code a second time. Its documents are counted under the later deployment.
     versions = [_version_row(each, counts) for each in reversed(answer.timeline)][::-1]
     row = {**row_of(answer.space), "schema": schema, "versions": versions, "failed_upgrades": failed}
     if_json(row)
@@ -87,8 +87,8 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     if fields:
         seen = table("viewers see", "type", "who")
         for field, description in fields.items():
-            who = description.get("visible") or ("per viewer" if description.get("perViewer") else "everybody admitted")
-            seen.add(styled(field, "bold"), _type(description), "everybody admitted" if who == "public" else who)
+            who = description.get("visible") or ("per viewer" if description.get("perViewer") else "all viewers")
+            seen.add(styled(field, "bold"), _type(description), "all viewers" if who == "public" else who)
         out.print()
         out.print(seen)
     if schema.get("$defs"):
@@ -106,9 +106,9 @@ def show(cluster: Cluster, name: SpaceName) -> None:
 
 
 async def _shown(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:
-    """The space, the number of documents in memory by code hash, and the documents whose upgrade failed.
+    """Return the space, the number of in-memory documents by code hash, and the documents whose upgrade failed.
 
-    The documents are those of all nodes that answer.
+    Documents are counted across all nodes that respond.
     """
     async with cluster.client() as client:
         answer: Any = await client.admin("GetSpace", space=name)
@@ -125,7 +125,7 @@ async def _shown(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list
 
 
 def plan_text(plan: Any) -> str:
-    """The plan of a deployment as text."""
+    """Format the rollout plan of a deployment."""
     if plan.keys:
         return f"keys {','.join(plan.keys)}"
     parts = [f"prefix {plan.prefix}"] if plan.prefix else []
@@ -136,7 +136,7 @@ def plan_text(plan: Any) -> str:
 
 
 def _version_row(deployment: Any, counts: dict[str, int]) -> dict[str, Any]:
-    """A deployment as --json shows it. Takes its documents out of `counts`."""
+    """Describe a deployment for --json, and remove its entry from `counts`."""
     documents = counts.pop(deployment.code_hash.hex(), 0)
     return row_of(deployment) | {"plan": plan_text(deployment.plan), "documents_in_memory": documents}
 
@@ -160,9 +160,7 @@ def _parameters(description: dict[str, Any]) -> str:
 
 
 def _members(described: dict[str, Any]) -> str:
-    """The members of an object with their types. Those that may be left out have a question mark. Those that not everybody sees
-    say so.
-    """
+    """Format the members of an object with their types, marking optional members with "?" and noting restricted visibility."""
     required = set(described.get("required", ()))
     parts = []
     for name, kind in described.get("properties", {}).items():
@@ -172,7 +170,7 @@ def _members(described: dict[str, Any]) -> str:
 
 
 def _type(kind: dict[str, Any]) -> str:
-    """A type of the JSON Schema as short text."""
+    """Format a JSON Schema type compactly."""
     if "$ref" in kind:
         return str(kind["$ref"]).rpartition("/")[2]
     if "enum" in kind:
@@ -197,15 +195,15 @@ def _type(kind: dict[str, Any]) -> str:
 def errors(
     cluster: Cluster,
     name: SpaceName,
-    error_id: Annotated[str, typer.Option("--id", help="Only the failure with this error id.")] = "",
-    limit: Annotated[int, typer.Option("--limit", help="At most this many, newest first.", min=1, max=1000)] = 20,
+    error_id: Annotated[str, typer.Option("--id", help="Error ID to look up.")] = "",
+    limit: Annotated[int, typer.Option("--limit", help="Maximum number of errors, newest first.", min=1, max=1000)] = 20,
 ) -> Exit:
-    """Show recent failures of a space's code, and commands that exceeded their budget, with the line at which it happened.
+    """Show recent errors in a space's code, including commands that exceeded their budget, with the failing line.
 
-    It asks all nodes, which forget failures when they are restarted. `moot doc replay` computes them again. Clients see only
-    the id of an error, or the name of the limit.
+    The command queries all nodes. Nodes lose these errors on restart, but `moot doc replay` can reproduce them. Clients see
+    only the error ID or the name of the exceeded limit.
 
-    Exit codes: 0. 1 if no node knows the id of --id. 3 if no node answers.
+    Exit codes: 0 success. 1 no node knows the given --id. 3 no node is reachable.
 
     Example: moot space errors guestbook --limit 1
     """
@@ -223,7 +221,7 @@ def errors(
 
 
 def print_failure(error_id: str, time_ms: int, what: str, traceback: str) -> None:
-    """Print one failure of author code. what: the command that failed."""
+    """Print one failure of author code. `what` describes the failed command."""
     out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC", end="  ")
     out.print(what)
     out.print(Text(traceback.rstrip() + "\n", style="dim"))

@@ -1,4 +1,4 @@
-"""`moot space aggregate`, `find`: what all documents of a space export, added up, and in order."""
+"""`moot space aggregate`, `find`: queries the values that the documents of a space export."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
 from cluster.overview.words import counted
 from cluster.session.operations import Counted, Found
 
-Follow = Annotated[bool, typer.Option("--watch", help="Show it again after each change, until Ctrl-C.")]
-OUTDATED: Final = "some documents do not have the newest code yet: ask again"
+Follow = Annotated[bool, typer.Option("--watch", help="Print the result again after each change, until Ctrl-C.")]
+OUTDATED: Final = "some documents do not have the newest code yet: retry later"
 
 
 @command
 def aggregate(
     cluster: Cluster,
     name: SpaceName,
-    wanted: Annotated[str, typer.Argument(help="The name of the aggregate's class.", metavar="AGGREGATE")],
+    wanted: Annotated[str, typer.Argument(help="Class name of the aggregate.", metavar="AGGREGATE")],
     watch: Follow = False,
     who: Who = "",
 ) -> None:
     """Show an aggregate over all documents of a space.
 
-    It has everything that was acknowledged before. After new code was deployed it takes a while until all documents have it.
-    With --watch and --json each step is one line.
+    The result reflects every previously acknowledged write. After a deployment, it takes some time until all documents run the
+    new code. With --watch and --json, each update is one line.
 
-    Exit codes: 0. 3 no node answers. 4 refused: there is no such aggregate, or its gate says no. 130 Ctrl-C.
+    Exit codes: 0 success. 3 no node is reachable. 4 no such aggregate, or its gate denied access. 130 interrupted.
 
     Example: moot space aggregate games Leaderboard
     """
@@ -53,7 +53,7 @@ def aggregate(
 
 
 def _show_counted(found: Counted, print_as: Callable[[Any], None], name: str, wanted: str) -> None:
-    """print_as: prints JSON, if that is wanted."""
+    """Print an aggregate. With --json, `print_as` prints it."""
     if wants_json():
         print_as({"space": name, "aggregate": wanted, **msgspec.structs.asdict(found)})
         return
@@ -77,25 +77,25 @@ def _say_what_lacks(found: Counted | Found) -> None:
 def find(
     cluster: Cluster,
     name: SpaceName,
-    index: Annotated[str, typer.Argument(help="The aggregate and its index, as in Market.listed.", metavar="INDEX")],
+    index: Annotated[str, typer.Argument(help="Aggregate and index name, such as Market.listed.", metavar="INDEX")],
     where: Annotated[
-        list[str] | None, typer.Argument(help="Values of the index's first fields.", metavar="[FIELD=VALUE]...")
+        list[str] | None, typer.Argument(help="Values of the index's leading fields.", metavar="[FIELD=VALUE]...")
     ] = None,
-    start: Annotated[str | None, typer.Option("--start", help="Only from this value of the next field on.")] = None,
-    stop: Annotated[str | None, typer.Option("--stop", help="Only values of the next field before this one.")] = None,
-    limit: Annotated[int, typer.Option("--limit", help="At most this many documents.")] = PAGE_SIZE_DEFAULT,
-    reverse: Annotated[bool, typer.Option("--reverse", help="The last ones first.")] = False,
-    after: Annotated[str, typer.Option("--after", help="Go on behind an earlier page.", metavar="TOKEN")] = "",
+    start: Annotated[str | None, typer.Option("--start", help="Inclusive lower bound on the next field.")] = None,
+    stop: Annotated[str | None, typer.Option("--stop", help="Exclusive upper bound on the next field.")] = None,
+    limit: Annotated[int, typer.Option("--limit", help="Maximum number of documents.")] = PAGE_SIZE_DEFAULT,
+    reverse: Annotated[bool, typer.Option("--reverse", help="Return results in reverse order.")] = False,
+    after: Annotated[str, typer.Option("--after", help="Continuation token from the previous page.", metavar="TOKEN")] = "",
     watch: Follow = False,
     who: Who = "",
 ) -> None:
-    """Find documents of a space by an index.
+    """Find documents in a space by an index.
 
-    It has everything that was acknowledged before. `moot space show` lists the indexes and their fields. With --watch and
-    --json each step is one line.
+    The result reflects every previously acknowledged write. `moot space show` lists the indexes and their fields. With --watch
+    and --json, each update is one line.
 
-    Exit codes: 0. 2 wrong command line. 3 no node answers. 4 refused: there is no such index, it has other fields, or the gate
-    of its aggregate says no. 130 Ctrl-C.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 no such index, the fields do not match it, or the
+    aggregate's gate denied access. 130 interrupted.
 
     Example: moot space find auctions Market.listed closed=false --limit 20
     """
@@ -117,7 +117,7 @@ def find(
 
 
 def _show_found(found: Found, print_as: Callable[[Any], None], name: str, index: str) -> None:
-    """print_as: prints JSON, if that is wanted."""
+    """Print a page of index results. With --json, `print_as` prints it."""
     if wants_json():
         print_as({"space": name, "index": index, **msgspec.to_builtins(found)})
         return
@@ -135,13 +135,15 @@ def _field_and_value(text: str) -> tuple[str, str]:
     field, equals, value = text.partition("=")
     if not equals or not field:
         raise WrongUsage(
-            f"{text!r} names no field", state="nothing was sent", next_step="write FIELD=VALUE, as in closed=false"
+            f"{text!r} is not of the form FIELD=VALUE",
+            state="nothing was sent",
+            next_step="write FIELD=VALUE, as in closed=false",
         )
     return field, value
 
 
 def _rows(value: Any) -> list[tuple[str, str]]:
-    """The lines of one measure: of what, and its value."""
+    """Return the rows of one measure, as pairs of group or document and value."""
     if isinstance(value, dict):
         return [(group, _text(each)) for group, each in value.items()] or [("", "")]
     if isinstance(value, list):

@@ -1,6 +1,6 @@
-"""`moot space deploy --check`: runs the histories of real documents with new code, on this machine, and shows differences.
+"""`moot space deploy --check`: replays the histories of real documents locally with new code, and shows the differences.
 
-It only reads from the cluster. Documents are chosen by a hash of their keys, so that a second check looks at the same ones.
+The check only reads from the cluster. Documents are sampled by key hash, so repeated checks use the same ones.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import TIME_PRINCIPAL
 
 LISTED_MAX: Final = 100_000
-"""Keys of a space that are listed to choose documents from."""
+"""The maximum number of keys to sample from."""
 SHOWN_MAX: Final = 30
 
 DIFFERENCE_KINDS: Final = ("upgrade", "message", "outcome", "answer", "effect", "state", "view", "aggregate", "steps")
 
 
 def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Cluster) -> Exit:
-    """Run the histories and print the differences. The exit code says whether there are any."""
+    """Replay the histories and print the differences. The exit code indicates whether there are any."""
 
     async def ask() -> tuple[Any, dict[str, Program] | None, list[dict[str, Any]]]:
         async with cluster.client() as client:
@@ -97,10 +97,12 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
 
 
 def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
-    """After a deployment, name what can never work, views whose caller chooses a principal, and what links and messages between
-    spaces do not bring. Who may not see the code of other spaces is not told of the last.
+    """Print warnings after a deployment.
+
+    They cover code that can never work, views whose caller chooses a principal, and broken links and messages between spaces.
+    The last are skipped if the caller cannot read the code of other spaces.
     """
-    with suppress(ClusterError):  # the code is deployed, whatever becomes of these questions
+    with suppress(ClusterError):  # the deployment has succeeded even if these checks fail
         program = BundleLoader().load(bundle)
         for warning in _warnings(program):
             say(warning, "yellow")
@@ -115,9 +117,9 @@ def _warnings(program: Program) -> list[str]:
 
 def _say_broken(links: Iterable[BrokenLink], messages: Iterable[BrokenMessage]) -> None:
     for link in links:
-        say(f"{link.space}: {link.link} has nothing of {link.export} with this code: {link.why}", "yellow")
+        say(f"{link.space}: {link.link} gets no value from {link.export} with this code: {link.why}", "yellow")
     for sent in messages:
-        say(f"{sent.space}: {sent.message} may not take what is sent: {sent.why}", "yellow")
+        say(f"{sent.space}: {sent.message} may reject the message: {sent.why}", "yellow")
 
 
 def _say_chosen(viewers: Iterable[ChosenViewer]) -> None:
@@ -126,8 +128,9 @@ def _say_chosen(viewers: Iterable[ChosenViewer]) -> None:
 
 
 async def _linked_code(client: Client, name: str, bundle: bytes) -> dict[str, Program] | None:
-    """The new code of a space, and that of all spaces that it links to or sends something, and the other way round. None if the
-    caller may not see the code of other spaces, as owners of one may not.
+    """Return the new code of a space, and the code of every space that may exchange links or messages with it.
+
+    Returns None if the caller cannot read the code of other spaces, as is the case for a space owner.
     """
     loader = BundleLoader()
     programs: dict[str, Program] = {name: loader.load(bundle)}
@@ -165,7 +168,7 @@ def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[Shad
 
 
 def _pasts(exported: dict[str, Any]) -> list[Past]:
-    """The commands of a history. If the first ones are deleted, it begins with the state from then, like a thaw."""
+    """Return the commands of a history. A truncated history starts with a synthetic thaw that carries its initial state."""
     pasts = [_past(row) for row in exported["commands"]]
     body = base64.b64decode(exported.get("record", ""))
     if not body or not (record := decode_record(body)).alive:
@@ -208,7 +211,11 @@ def _row(one: Shadowed) -> dict[str, Any]:
 
 
 def print_differences(found: list[Shadowed], skipped: dict[str, str], dropped: list[str]) -> None:
-    """Print what a check found. skipped: why documents were not compared. dropped: fields that are lost."""
+    """Print the results of a check.
+
+    skipped: why each skipped document was not compared.
+    dropped: the fields that documents would lose.
+    """
     if found:
         shown = table("document", ">commands", *(f">{what}" for what in DIFFERENCE_KINDS))
         for one in found:
@@ -221,7 +228,9 @@ def print_differences(found: list[Shadowed], skipped: dict[str, str], dropped: l
     if differences:
         _print_rows([each for each in differences if each.what != "effect"])
         effects = [each for each in differences if each.what == "effect"]
-        _print_rows(effects, "What the same commands would have made with the new code. Deploying it changes none of this:")
+        _print_rows(
+            effects, "Side effects that the same commands would have had with the new code. Deploying it does not change them:"
+        )
         for why, places in _reasons(differences).items():
             out.print(Text(f"\n{', '.join(places)}:", style="bold"))
             out.print(Text(why), soft_wrap=True)
@@ -250,7 +259,7 @@ def _print_rows(differences: list[Difference], heading: str = "") -> None:
 
 
 def _reasons(differences: list[Difference]) -> dict[str, list[str]]:
-    """Why the new code failed, with the commands for which it did. Many documents fail for one reason."""
+    """Group the failed commands by error, because many documents usually fail for the same reason."""
     found: dict[str, list[str]] = {}
     for each in differences:
         if each.why:

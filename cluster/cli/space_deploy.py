@@ -19,15 +19,15 @@ from cluster.errors import Applied, ClusterError, CodeMissing, OutcomeUnknown, U
 from cluster.overview.rows import row_of
 from cluster.typescript.building import build, is_typescript
 
-CodePath = Annotated[Path, typer.Argument(help="A Python file, FILE.py:Class, or the folder of a package or project.")]
+CodePath = Annotated[Path, typer.Argument(help="Python file, FILE.py:Class, or the directory of a package or project.")]
 CALL_TIMEOUT_MS: Final = 30_000
-"""A node answers earlier, also if it still compiles."""
+"""A node responds within this time even if it is still compiling."""
 COMPILING_S_MAX: Final = 600
-"""A node gives up after 120 seconds of computing, which take longer on a busy machine."""
+"""A node stops compiling after 120 seconds of CPU time, which can take longer on a busy machine."""
 
 
 def read_bundle(path: Path) -> Bundle:
-    """The bundle of a file or a directory. TypeScript is built. Raises CommandFailed if it cannot be read, or InvalidBundle."""
+    """Bundle a file or directory, building TypeScript first. Raises CommandFailed if it is unreadable, or InvalidBundle."""
     try:
         build(path)
         return from_path(path)
@@ -36,7 +36,7 @@ def read_bundle(path: Path) -> Bundle:
 
 
 def plan_of(text: str) -> dict[str, Any]:
-    """The plan that --plan names, for AdminService. text: `all`, `keys A,B`, `prefix P` or `percent N`."""
+    """Parse --plan (`all`, `keys A,B`, `prefix P` or `percent N`) into a rollout plan for AdminService."""
     kind, _, value = text.strip().partition(" ")
     value = value.strip()
     if kind == "all" and not value:
@@ -48,7 +48,7 @@ def plan_of(text: str) -> dict[str, Any]:
     if kind == "percent" and value.isascii() and value.isdigit() and int(value) <= 100:
         return {"percent": int(value)}
     raise WrongUsage(
-        f"a plan is `all`, `keys A,B`, `prefix P` or `percent 0..100`, not {text!r}",
+        f"--plan must be `all`, `keys A,B`, `prefix P` or `percent 0..100`, not {text!r}",
         state="nothing was deployed",
     )
 
@@ -58,37 +58,39 @@ def deploy(
     cluster: Cluster,
     name: SpaceName,
     file: CodePath,
-    plan: Annotated[
-        str, typer.Option("--plan", help="Documents that get the code: all, 'keys A,B', 'prefix P' or 'percent N'.")
-    ] = "all",
+    plan: Annotated[str, typer.Option("--plan", help="Rollout plan: all, 'keys A,B', 'prefix P' or 'percent N'.")] = "all",
     check: Annotated[
-        bool, typer.Option("--check", help="Change nothing. Run real histories with the new code, and show the differences.")
+        bool,
+        typer.Option("--check", help="Replay real histories with the new code and show the differences, without deploying."),
     ] = False,
-    sample: Annotated[int, typer.Option("--sample", help="With --check: how many documents to check.", min=1, max=10_000)] = 20,
+    sample: Annotated[
+        int, typer.Option("--sample", help="Number of documents to replay with --check.", min=1, max=10_000)
+    ] = 20,
     force: Annotated[
-        bool, typer.Option("--force", help="Deploy even if the new code refuses messages that the old code accepts.")
+        bool, typer.Option("--force", help="Deploy even if the new code rejects messages that the old code accepts.")
     ] = False,
     drop_fields: Annotated[
-        bool, typer.Option("--drop-fields", help="Deploy even if documents lose what they hold in fields that end.")
+        bool, typer.Option("--drop-fields", help="Deploy even if documents lose the data in removed fields.")
     ] = False,
 ) -> Exit:
-    """Deploy a document type, or a new version of it.
+    """Deploy a document type, or a new version of one.
 
-    Each document gets the new code when it is used next, by one logged command. The code is refused, with a list of findings,
-    if it might not run identically on all nodes, or if a changed field needs an upgrade hook that is missing.
+    Each document is upgraded on its next use by one logged command. The code is rejected, with a list of findings, if it might
+    be nondeterministic or if a changed field has no upgrade hook.
 
-    If documents hold values in a field that ends, or clients read a public name that ends, the command says so and asks.
-    Without a terminal it refuses to lose values, unless you say --drop-fields. A renamed field keeps them with `was`.
+    If the new code removes a field that holds data or a public name that clients read, the command asks for confirmation.
+    Without a terminal, dropping data requires --drop-fields. To keep the data of a renamed field, declare its old name with
+    `was`.
 
-    Python runs in the processes of the nodes, with the rights that these have: deploy none that you would not run there. Code
-    in WebAssembly reaches nothing but its document.
+    Python code runs in the node processes with their privileges, so deploy only code that you trust. WebAssembly code can
+    access only its own document.
 
-    With --check nothing is changed: the histories of some documents run with the new code on this machine, and the differences
-    are shown. In both cases it names links between spaces that have nothing with this code, and messages that are not taken,
-    because something is missing or has another type; also views whose caller chooses a principal, if that may be a mistake.
+    With --check, nothing is deployed: the histories of sample documents are replayed locally with the new code, and the
+    differences are shown. With or without --check, the command warns about links and messages between spaces that break because
+    of a missing name or a type mismatch, and about suspicious views whose caller chooses a principal.
 
-    Exit codes: 0 deployed, or this code was deployed already; with --check, no differences. 1 with --check: differences. 2 the
-    file cannot be read. 3 no node answers. 4 the code is refused, nothing changed. 5 not known: moot space show NAME.
+    Exit codes: 0 deployed, already deployed, or no differences (--check). 1 differences found (--check). 2 the file cannot be
+    read. 3 no node is reachable. 4 the code is rejected, nothing changed. 5 outcome unknown: check `moot space show NAME`.
 
     Example: moot space deploy guestbook guestbook.py --check; moot space deploy guestbook guestbook.py --plan 'percent 10'
     """
@@ -117,10 +119,10 @@ def deploy(
         say_doubts(name, bundle, cluster)
         say(f"try      moot space show {name}; moot doc create {name}/KEY", "dim")
     else:
-        say(f"{name} ran this code already ({row['code_hash'][:12]})")
+        say(f"{name} already runs this code ({row['code_hash'][:12]})")
         deployed = cluster.ask("GetBundle", code_hash=answer.space.code_hash).bundle
         if format_of(deployed) != format_of(bundle):
-            say("it keeps the rules of the release that deployed it; raise its version to get those of today", "dim")
+            say("it keeps the semantics of the release that deployed it; increase its version to use the current ones", "dim")
     return Exit.DONE
 
 
@@ -129,9 +131,9 @@ def _deploy(cluster: Cluster, **fields: Any) -> Any:
 
 
 async def deployed(client: Client, **fields: Any) -> Any:
-    """The answer to a deployment. It is asked for again while nodes compile: a module with an interpreter takes long.
+    """Deploy code and return the response, retrying while nodes compile it, which is slow for a module with an interpreter.
 
-    It is also asked for again if the answer was lost with its node. To deploy the newest code again changes nothing.
+    The call is also retried if the response is lost, because redeploying the newest code has no effect.
     """
     until = time.monotonic() + COMPILING_S_MAX
     while True:
@@ -146,7 +148,7 @@ async def deployed(client: Client, **fields: Any) -> Any:
 
 
 async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> bool:
-    """Whether the space may have had this code and have newer code by now, which must not be undone."""
+    """Whether this code may have been deployed and since superseded. A retry would then undo the newer deployment."""
     wanted = code_hash(bundle)
     try:
         told: Any = await client.admin("GetSpace", space=space)
@@ -158,18 +160,20 @@ async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> b
 
 
 def _agreed(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
-    """Whether documents may lose what they hold. judged: the answer to the same deployment as a check. was: what renames a
-    field in its language. Raises CommandFailed if they would and nobody agrees.
+    """Return whether documents may drop field data, prompting if necessary. Raises CommandFailed if the user does not consent.
+
+    judged: the response to a check-only run of the same deployment.
+    was: the syntax for renaming a field in the document's language.
     """
     loses = bool(judged.fields_dropped) and not drop_fields
-    # A node of an earlier release only names the fields.
+    # Nodes of earlier releases return only the field names.
     told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs {was}"
     if not loses and (force or not judged.warnings):
         return drop_fields
     asks = not wants_json() and in_terminal()
     if asks or not loses:
         say(told, "yellow")
-        if not asks or typer.confirm("Deploy it all the same?", err=True):
+        if not asks or typer.confirm("Deploy anyway?", err=True):
             return drop_fields or loses
     raise CommandFailed(
         f"the code was not deployed:\n{told}" if not asks else "the code was not deployed",
@@ -193,21 +197,21 @@ def rollback(
         bool | None,
         typer.Option(
             "--drop-fields/--keep-fields",
-            help="Whether to roll back if documents lose fields that the earlier code lacks.",
-            show_default="asks in a terminal, else drops them",
+            help="Whether to roll back if documents would lose fields that the earlier code does not have.",
+            show_default="prompt in a terminal, otherwise drop",
         ),
     ] = None,
 ) -> None:
-    """Withdraw the newest code of a space, and deploy the code before it again, for all documents.
+    """Roll back all documents of a space to the previously deployed code.
 
-    Documents with the new code go back when they are used next, if that needs no upgrade hook. If it does need one, they keep
-    the new code until a later deployment, and keep serving.
+    Each document reverts on its next use, provided that no upgrade hook is needed. Otherwise it keeps serving with the
+    withdrawn code until a later deployment.
 
-    Documents that go back lose the fields that only the new code has, with all values, also those that a hook took from older
-    fields. In a terminal the command names these fields and asks first.
+    Reverted documents lose the fields that exist only in the withdrawn code, including values that a hook migrated from older
+    fields. In a terminal, the command lists these fields and asks for confirmation.
 
-    Exit codes: 0 done. 3 no node answers. 4 there is no earlier code, or documents would lose fields that you keep. 5 not
-    known: moot space show NAME.
+    Exit codes: 0 success. 3 no node is reachable. 4 there is no earlier code, or you declined to drop fields. 5 outcome
+    unknown: check `moot space show NAME`.
 
     Example: moot space rollback guestbook
     """
@@ -229,9 +233,9 @@ def rollback(
     if_json(row)
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
     if answer.returns:
-        say("documents that have the withdrawn code go back when they are used next")
+        say("documents that have the withdrawn code revert on their next use")
         _say_dropped(row["fields_dropped"])
-        say(f"values that the withdrawn code dropped come back with: moot space restore-fields {name}", "dim")
+        say(f"to recover values that the withdrawn code dropped: moot space restore-fields {name}", "dim")
     else:
         say(
             "documents that have the withdrawn code stay on it: going back would need a hook. Deploy a later version.", "yellow"
@@ -240,9 +244,9 @@ def rollback(
 
 @changing("moot space show {name}")
 def retry(cluster: Cluster, name: SpaceName) -> None:
-    """Retry failed upgrades of documents, each when the document is used next.
+    """Retry failed document upgrades on each document's next use.
 
-    Exit codes: 0 done. 3 no node answers. 4 there is no such space.
+    Exit codes: 0 success. 3 no node is reachable. 4 no such space.
 
     Example: moot space retry guestbook
     """

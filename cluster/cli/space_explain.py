@@ -1,4 +1,4 @@
-"""`moot space explain`: why code is refused, with an example."""
+"""`moot space explain`: explains why a deployment rejects code."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from cluster.typescript.building import is_typescript
 
 @command
 def explain(
-    code: Annotated[str, typer.Argument(help="A code that `moot space deploy` prints. Without one, all are listed.")] = "",
+    code: Annotated[str, typer.Argument(help="Finding code printed by `moot space deploy`. Default: list all codes.")] = "",
 ) -> Exit:
-    """Explain why code is refused, with an example that breaks the rule and the corrected example.
+    """Explain a deployment finding, with an example that violates the rule and its corrected version.
 
-    Needs no cluster. In the folder of a project in TypeScript it speaks of that language alone.
+    No cluster is required. In the directory of a TypeScript project, only TypeScript findings and examples are shown.
 
-    Exit codes: 0. 2 there is no such code.
+    Exit codes: 0 success. 2 unknown finding code.
 
     Example: moot space explain stored-twice
     """
     if code and code not in EXPLANATIONS:
-        raise WrongUsage(f"nothing is refused with the code {code!r}", next_step="moot space explain lists all codes")
+        raise WrongUsage(f"unknown finding code {code!r}", next_step="moot space explain lists all codes")
     only_typescript = is_typescript(Path()) and (not code or code in IN_TYPESCRIPT)
     known = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
     if wants_json():

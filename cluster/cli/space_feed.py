@@ -1,4 +1,4 @@
-"""`moot space feed`: follows what all documents of a space export."""
+"""`moot space feed`: streams the values that the documents of a space export."""
 
 from __future__ import annotations
 
@@ -15,20 +15,21 @@ from cluster.cli.space import SpaceName, checked_space
 def feed(
     cluster: Cluster,
     name: SpaceName,
-    aggregate: Annotated[str, typer.Argument(help="The name of the aggregate's class.", metavar="AGGREGATE")],
-    after: Annotated[str, typer.Option("--after", help="Go on where a feed printed this.", metavar="TOKEN")] = "",
-    count: Annotated[int, typer.Option("--count", help="End after this many changes; 0 for never.", min=0)] = 0,
+    aggregate: Annotated[str, typer.Argument(help="Class name of the aggregate.", metavar="AGGREGATE")],
+    after: Annotated[str, typer.Option("--after", help="Resume token from an earlier feed.", metavar="TOKEN")] = "",
+    count: Annotated[int, typer.Option("--count", help="Number of changes after which to exit; 0 for no limit.", min=0)] = 0,
     who: Who = "",
-    as_json: Annotated[bool, typer.Option("--json", help="Print errors as JSON, too.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Also print errors as JSON.")] = False,
 ) -> None:
-    """Follow what the documents of a space export to an aggregate, until Ctrl-C.
+    """Stream the values that the documents of a space export to an aggregate, until Ctrl-C.
 
-    Each line is a JSON object with a document and its value. First comes every document that takes part, then each one again
-    soon after it has changed; the value is null if it takes no part any more, or was deleted. Some lines have "after": give the
-    last one to --after to go on there. Some changes may then come again. It continues when nodes restart.
+    Each line is a JSON object with a document and its value. The feed first lists every participating document, and then
+    repeats a document shortly after each change. The value is null if the document was deleted or no longer participates. Some
+    lines have an "after" token: pass the last one to --after to resume, which may repeat some changes. The feed reconnects when
+    nodes restart.
 
-    Exit codes: 0 ended by --count. 3 no node answers. 4 refused: there is no such aggregate, its gate says no, or --after is
-    from another one. 130 Ctrl-C.
+    Exit codes: 0 --count was reached. 3 no node is reachable. 4 no such aggregate, its gate denied access, or the token belongs
+    to another aggregate. 130 interrupted.
 
     Example: moot space feed games Leaderboard
     """

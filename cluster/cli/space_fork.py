@@ -1,9 +1,9 @@
-"""`moot space fork`: copies the documents of a space from a restored node into a running cluster, as they were.
+"""`moot space fork`: copies the documents of a space from a restored node into a running cluster.
 
-The copies are in a space of their own, whose newest code is the newest that the restored node has. So later code, which may
-have damaged the documents, does not run on them.
+The copies go into a separate space whose newest code is that of the restored node. Later code, which may have corrupted the
+documents, therefore does not run on them.
 
-Invariant: a document that is there is left alone. So the command can be repeated, and then goes on where it ended.
+Invariant: existing documents are never modified, so repeating the command resumes the copy.
 """
 
 from __future__ import annotations
@@ -35,38 +35,38 @@ from cluster.overview.words import counted
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 
 AT_ONCE: Final = 8
-"""Documents that are copied at a time, so that the cluster has room for its clients."""
+"""The number of documents copied concurrently. It is low to leave capacity for the cluster's clients."""
 PAGE: Final = 1_000
 ATTEMPTS: Final = 30
 PAUSE_S: Final = 1.0
-"""Before a call is repeated: a leader may have died, or a disk is full."""
+"""The delay before a retry, for example after a leader failure or on a full disk."""
 READS_MAX: Final = 20
-"""Reads of a document that has older code. The node may have to compile the new one first."""
+"""The maximum number of reads that try to trigger a document's upgrade. The node may need to compile the code first."""
 
 
 @changing("moot doc list {to}")
 def fork(
     cluster: Cluster,
     name: SpaceName,
-    to: Annotated[str, typer.Argument(help="The space that gets the copies.", metavar="NEW")],
+    to: Annotated[str, typer.Argument(help="Target space.", metavar="NEW")],
     restored: Annotated[
         Path,
         typer.Option(
             "--from",
-            help="The data directory that `moot backup restore` made. Its node runs on this machine.",
+            help="Data directory created by `moot backup restore`. Its node must be running on this machine.",
             metavar="DIRECTORY",
         ),
     ],
 ) -> Exit:
-    """Copy all documents of a space from a restored node, as they were, into a new space of a running cluster.
+    """Copy all documents of a space from a restored node into a new space of a running cluster.
 
-    The new space gets the code that the old one had at that moment. Nothing is armed in the copies: no alarms, and no asks.
+    The new space gets the code that the original had at the restored point in time. No alarms or asks are armed in the copies.
 
-    Documents that are there already stay as they are. So repeat the command if it was interrupted. To get back documents that
-    were deleted, name the same space twice: this works as long as it has no code that was deployed later.
+    Existing documents are left unchanged, so you can repeat the command after an interruption. To recover deleted documents,
+    pass the same space twice. This works only if no code has been deployed to it since.
 
-    Exit codes: 0 all documents are there. 1 some are left out, and the command says why. 2 the directory is not that of a node.
-    3 no node answers. 4 the new space has other code, nothing changed. 5 not known: repeat it.
+    Exit codes: 0 all documents were copied. 1 some were skipped (the reasons are printed). 2 not a node's data directory. 3 no
+    node is reachable. 4 the target space has different code, nothing changed. 5 outcome unknown: retry.
 
     Example: moot space fork ledger ledger-before --from /var/lib/moot/before
     """
@@ -81,7 +81,7 @@ def fork(
 
 
 async def _forked(way: NamedCluster, cluster: Cluster, name: str, to: str) -> tuple[int, dict[str, str]]:
-    """How many documents the restored space has, and why some are left out."""
+    """Return the number of documents in the restored space, and why each skipped one was skipped."""
     left_out: dict[str, str] = {}
     async with reached(way) as past, cluster.client() as present:
         codes = await _deployed(past, present, name, to)
@@ -102,7 +102,7 @@ async def _forked(way: NamedCluster, cluster: Cluster, name: str, to: str) -> tu
 
 
 async def ask_patiently(client: Client, method: str, **fields: Any) -> Any:
-    """An admin call that waits until the cluster can answer. Every call here may be made twice."""
+    """Make an admin call, retrying until the cluster responds. The call must be idempotent."""
     for _ in range(ATTEMPTS):
         with contextlib.suppress(RetryableError, OutcomeUnknown):
             return await client.admin(method, **fields)
@@ -114,9 +114,9 @@ async def ask_patiently(client: Client, method: str, **fields: Any) -> Any:
 
 
 async def _deployed(past: Client, present: Client, name: str, to: str) -> frozenset[bytes]:
-    """Make the new space with the code that documents of the old one have when they are used. Returns the hashes.
+    """Create the target space with the code that is in use in the source space, and return the code hashes.
 
-    Raises CommandFailed if there is such a space, and its documents would get other code.
+    Raises CommandFailed if the target space exists and its documents would get different code.
     """
     standing = standing_in(await ask_patiently(past, "GetSpace", space=name))
     wanted = in_use(standing)
@@ -137,7 +137,7 @@ async def _deployed(past: Client, present: Client, name: str, to: str) -> frozen
 
 
 def in_use(standing: list[Any]) -> dict[bytes, Any]:
-    """The deployments whose code documents have when they are used, by its hash."""
+    """Return the deployments that documents upgrade to on their next use, by code hash."""
     newest = max([place for place, each in enumerate(standing) if plan_text(each.plan) == "all"], default=0)
     return {each.code_hash: each for each in standing[newest:]}
 
@@ -151,7 +151,7 @@ def standing_in(shown: Any) -> list[Any]:
 
 
 async def _copied(past: Client, present: Client, name: str, to: str, key: str, codes: frozenset[bytes]) -> str:
-    """Copy a document. Returns why that is not possible, or an empty text."""
+    """Copy a document. Returns the reason if that is impossible, and "" otherwise."""
     record = await used_record(past, name, key, codes)
     if record.code_hash not in codes:
         return "it has older code, because it is frozen or its upgrade failed"
@@ -173,13 +173,13 @@ async def _copied(past: Client, present: Client, name: str, to: str, key: str, c
 
 
 async def used_record(past: Client, name: str, key: str, codes: Container[bytes]) -> DocumentCheckpoint:
-    """The record of a document. If nobody has used it since a deployment, it gets its code by being read."""
+    """Return the checkpoint of a document, first reading the document to trigger any pending upgrade."""
     for reads in range(READS_MAX):
         answer = await ask_patiently(past, "InspectDocument", document={"space": name, "key": key}, with_record=True)
         record = decode_record(answer.record)
         if record.code_hash in codes or record.frozen or record.upgrade_failed:
             break
         await asyncio.sleep(reads * 0.1)
-        with contextlib.suppress(ClusterError):  # its gate may say no, after the upgrade
+        with contextlib.suppress(ClusterError):  # the gate may deny the read, but only after the upgrade
             await past.read(name, key)
     return record

@@ -1,8 +1,8 @@
-"""`moot space restore-fields`: brings back what the documents of a space held in fields that a deployment dropped.
+"""`moot space restore-fields`: recovers the values of fields that a deployment dropped.
 
-The values come from the history of each document, and go into it by one logged command, like any repair.
+The values are taken from each document's history and written back by one logged command, like any repair.
 
-Invariant: what was written since stays. So the command can be repeated, and then goes on where it ended.
+Invariant: later writes are preserved, so repeating the command resumes the recovery.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ from cluster.overview.words import counted
 from cluster.replay.regained import regained
 
 ATTEMPTS: Final = 10
-"""For a document that others change meanwhile."""
+"""The maximum number of attempts for a document that is modified concurrently."""
 SHOWN_MAX: Final = 20
 BEGINNING: Final = (1, 1)
-"""If nodes have deleted the beginning of a history, the archive is read."""
+"""The full history is needed. If the nodes have truncated it, the archive is read."""
 
 
 @changing("moot space show {name}")
 def restore_fields(cluster: Cluster, name: SpaceName, who: Who = "") -> Exit:
-    """Bring back what documents held in fields that a deployment dropped.
+    """Recover the values of fields that a deployment dropped.
 
-    First deploy code that has these fields: roll back, or write `was="old name"` on the new ones. Each document then gets the
-    values from the moment before it lost them, out of its history, by one command in its log. What was written since stays. You
-    can repeat the command if it was interrupted.
+    First deploy code that has these fields: either roll back, or declare `was="old name"` on the new fields. The command then
+    takes each document's last values from its history and writes them back as one logged command. Later writes are preserved.
+    You can repeat the command after an interruption.
 
-    Exit codes: 0 done. 1 some documents are left out, and the command says why. 3 no node answers. 4 there is no such space.
-    5 not known: repeat it.
+    Exit codes: 0 success. 1 some documents were skipped (the reasons are printed). 3 no node is reachable. 4 no such space. 5
+    outcome unknown: retry.
 
     Example: moot space restore-fields guestbook
     """
@@ -61,7 +61,7 @@ def restore_fields(cluster: Cluster, name: SpaceName, who: Who = "") -> Exit:
 
 
 async def _restored(name: str, who: str, cluster: Cluster) -> tuple[int, dict[str, str]]:
-    """How many documents have changed, and why others are left out."""
+    """Return the number of documents that changed, and why each skipped one was skipped."""
     left_out: dict[str, str] = {}
     changed: set[str] = set()
     places = await gateways(cluster.places)
@@ -97,7 +97,7 @@ async def _restored_one(
     programs: dict[str, Program],
     codes: Mapping[bytes, Any],
 ) -> tuple[int, str]:
-    """How many values a document got back, and what it did not get, if anything. Raises ClusterError."""
+    """Return the number of values restored to a document, and a description of any that were not. Raises ClusterError."""
     named = {"space": document.space, "key": document.key}
     written = 0
     for attempt in range(ATTEMPTS):
@@ -105,7 +105,7 @@ async def _restored_one(
         if record.code_hash not in codes:
             return 0, "it has older code, because it is frozen or its upgrade failed"
         if record.epoch == 1 and not record.upgraded_index:
-            return 0, ""  # it never had other code
+            return 0, ""  # the document was never upgraded
         exported = await exported_from(await holder_among(places, document), document, BEGINNING)
         found = regained(exported, programs[record.code_hash.hex()], record.state, programs)
         expected = {"epoch": record.epoch, "index": record.index}

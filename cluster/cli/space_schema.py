@@ -18,7 +18,7 @@ from cluster.documents.deploy.loader import BundleLoader
 
 
 class Format(StrEnum):
-    """Formats of the output."""
+    """The output formats of `moot space schema`."""
 
     JSON = "json"
     PYTHON = "python"
@@ -30,23 +30,22 @@ class Format(StrEnum):
 def schema(
     cluster: Cluster,
     source: Annotated[
-        str, typer.Argument(help="A space of a running cluster, or a Python file or directory.", metavar="NAME|FILE")
+        str, typer.Argument(help="Space in a running cluster, or a Python file or directory.", metavar="NAME|FILE")
     ],
     form: Annotated[
-        Format, typer.Option("--format", help="json, or typed code for clients. python-sync: without asyncio.")
+        Format,
+        typer.Option("--format", help="Output format: JSON Schema or typed client code. python-sync does not use asyncio."),
     ] = Format.JSON,
-    output: Annotated[Path | None, typer.Option("--output", help="Write to a file.")] = None,
-    space: Annotated[
-        str, typer.Option("--space", help="For a file: the name of the space, which the generated code mentions.")
-    ] = "",
+    output: Annotated[Path | None, typer.Option("--output", help="Output file.")] = None,
+    space: Annotated[str, typer.Option("--space", help="Space name to use in code generated from a file.")] = "",
 ) -> None:
-    """Print the JSON Schema of a document type, or a typed client in Python or TypeScript.
+    """Print the JSON Schema of a document type, or generate a typed Python or TypeScript client.
 
-    A name with a dot, a slash or a colon is a file, which needs no cluster. Any other name is a space. The same code always
-    gives the same output, so you can commit a generated file and compare it later.
+    An argument that contains a dot, a slash or a colon is a file, and requires no cluster. Any other argument is a space. The
+    output is deterministic, so you can commit a generated file and diff it later.
 
-    Exit codes: 0. 2 the file cannot be read or written. 3 no node answers. 4 there is no such space, or the code of the file
-    is refused.
+    Exit codes: 0 success. 2 the file cannot be read or written. 3 no node is reachable. 4 no such space, or the code of the
+    file is refused.
 
     Example: moot space schema cards.py --format python --output cards_client.py
     """
@@ -65,7 +64,7 @@ def schema(
 
 
 def _read(source: str, space: str, cluster: Cluster) -> tuple[dict[str, Any], str]:
-    """The schema, and the name of the space."""
+    """Return the schema and the space name."""
     if not {".", "/", ":"}.isdisjoint(source):
         path = Path(source)
         bundle = read_bundle(path)

@@ -1,4 +1,4 @@
-"""`moot space settings`: what owners choose for all documents of their space."""
+"""`moot space settings`: shows and changes the settings that apply to all documents of a space."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ def settings(
     cluster: Cluster,
     name: SpaceName,
     changes: Annotated[
-        list[str] | None, typer.Option("--set", help="A setting to change. May be repeated.", metavar="NAME=VALUE")
+        list[str] | None, typer.Option("--set", help="Setting to change. Can be repeated.", metavar="NAME=VALUE")
     ] = None,
     reset: Annotated[
-        list[str] | None, typer.Option("--reset", help="A setting that becomes as usual. May be repeated.", metavar="NAME")
+        list[str] | None, typer.Option("--reset", help="Setting to reset to its default. Can be repeated.", metavar="NAME")
     ] = None,
     reason: Reason = "",
 ) -> None:
-    """Show the settings of a space, or change some.
+    """Show or change the settings of a space.
 
-    Exit codes: 0 done, and all nodes know it. 2 the command line is wrong. 3 no node answers. 4 refused: nothing has changed.
+    Exit codes: 0 success; all nodes have the settings. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed.
 
     Example: moot space settings chat --set steps_max=100000 --set history_days=30
     """
@@ -46,13 +46,13 @@ def settings(
         if not given:
             raise
         if_json({"space": name, "changed": changed, "settings": {}, "changes": []})
-        say(f"this counts for {name} from its first deployment on")
+        say(f"the settings take effect when {name} is first deployed")
         return
     values = {each.name: json.loads(each.value) if each.value else None for each in found.settings}
     if_json({"space": name, "changed": changed, "settings": values, "changes": rows_of(found.changes)})
     shown = table("setting", "value", "legal", "for")
     for each in found.settings:
-        value = _text(json.loads(each.value)) if each.value else f"{each.usual} (usual)"
+        value = _text(json.loads(each.value)) if each.value else f"{each.usual} (default)"
         shown.add(each.name, value, each.legal, each.about)
     out.print(shown)
     if found.changes:
@@ -61,20 +61,20 @@ def settings(
             listed.add(moment(each.at_ms), each.what, each.by, each.reason)
         out.print(listed)
     if given and not changed:
-        say("nothing has changed: the space had these settings", "dim")
+        say("nothing changed: the space already has these settings", "dim")
 
 
 def _given(changes: list[str], reset: list[str]) -> dict[str, str]:
-    """The settings to change, as the cluster takes them. Raises WrongUsage."""
+    """Convert the options into the settings of a request. Raises WrongUsage."""
     given = {}
     for change in changes:
         setting, equals, value = change.partition("=")
         if not equals:
-            raise WrongUsage(f"--set {change}: to what?", state="nothing was sent", next_step=f"--set {change}=VALUE")
+            raise WrongUsage(f"--set {change} has no value", state="nothing was sent", next_step=f"--set {change}=VALUE")
         given[setting.strip()] = json.dumps(value.strip())
     given |= dict.fromkeys(reset, "null")
     if len(given) < len(changes) + len(reset):
-        raise WrongUsage("a setting is named twice", state="nothing was sent")
+        raise WrongUsage("a setting is given twice", state="nothing was sent")
     return given
 
 

@@ -1,4 +1,4 @@
-"""`moot space usage` and `fund`: what a space uses, and what is paid for it."""
+"""`moot space usage` and `fund`: shows the step usage of a space, and adds to its prepaid balance."""
 
 from __future__ import annotations
 
@@ -22,14 +22,15 @@ from cluster.overview.words import moment
 def usage(
     cluster: Cluster,
     name: SpaceName,
-    limit: Annotated[int, typer.Option("--limit", help="At most so many documents and principals.", min=1, max=1000)] = 10,
+    limit: Annotated[
+        int, typer.Option("--limit", help="Maximum number of documents and principals to list.", min=1, max=1000)
+    ] = 10,
 ) -> None:
-    """Show what a space has used since the nodes were started, and what is left of its balance.
+    """Show the steps that a space has used since the nodes started, and its remaining balance.
 
-    The unit is a step of a handler. All that ran is counted: handlers that refuse or fail too, and what views, policies and
-    gates do for readers.
+    All execution is counted, including handlers that refuse or fail, and the views, policies and gates that run for readers.
 
-    Exit codes: 0. 3 if no node answers. 4 if there is no such space.
+    Exit codes: 0 success. 3 no node is reachable. 4 no such space.
 
     Example: moot space usage chat
     """
@@ -48,7 +49,7 @@ def usage(
 
 
 def _used(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
-    """What all nodes together have counted."""
+    """Return the usage summed over all nodes."""
     steps, steps_read, balance = 0, 0, None
     uses: dict[str, Counter[str]] = {"documents": Counter(), "principals": Counter()}
     for answer in cluster.answers("GetUsage", timeout_s=PATIENT_S, space=space):
@@ -67,27 +68,29 @@ def _used(cluster: Cluster, space: str, limit: int) -> dict[str, Any]:
 def fund(
     cluster: Cluster,
     name: SpaceName,
-    steps: Annotated[int | None, typer.Argument(help="How many steps are added to its balance.", min=0)] = None,
+    steps: Annotated[int | None, typer.Argument(help="Number of steps to add.", min=0)] = None,
     daily: Annotated[
-        int | None, typer.Option("--daily", help="Its quota: what it has at least each day (UTC). 0: none.", min=0)
+        int | None,
+        typer.Option("--daily", help="Daily quota: the minimum balance at the start of each day (UTC); 0 for none.", min=0),
     ] = None,
-    unlimited: Annotated[bool, typer.Option("--unlimited", help="Let it use more than it has, from now on.")] = False,
+    unlimited: Annotated[bool, typer.Option("--unlimited", help="Stop enforcing the balance.")] = False,
     reason: Reason = "",
 ) -> None:
-    """Pay for what a space uses. From the first payment on it takes no writes when its balance is used up. Reads go on.
+    """Add steps to the prepaid balance of a space.
 
-    A small message costs little more than 100 steps: `moot space usage` shows what yours cost.
+    Once a space has been funded, it rejects writes whenever its balance is exhausted. Reads are not affected. A small message
+    costs slightly more than 100 steps; `moot space usage` shows the actual cost.
 
-    Exit codes: 0 paid, and all nodes know it. 2 the command line is wrong. 3 no node answers. 4 refused.
+    Exit codes: 0 success; all nodes have the new balance. 2 invalid usage. 3 no node is reachable. 4 rejected.
 
     Example: moot space fund chat 1000000000 --reason "paid for May"
     """
     checked_space(name)
     if steps is None and daily is None and not unlimited:
         raise WrongUsage(
-            "how many steps?",
+            "STEPS, --daily or --unlimited is required",
             state="nothing was sent",
-            next_step=f"moot space fund {name} STEPS; with 0 it takes no writes when it has used up what it has",
+            next_step=f"moot space fund {name} STEPS; pass 0 to enforce the current balance",
         )
     quota = {} if daily is None else {"daily": daily}
     answer = cluster.ask("FundSpace", space=name, steps=steps or 0, unlimited=unlimited, reason=reason, **quota)

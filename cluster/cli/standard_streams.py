@@ -1,7 +1,7 @@
-"""Makes stdin, stdout and stderr fit for commands, also where a terminal cannot show all text and where they are closed.
+"""Prepares stdin, stdout and stderr, which may be closed or unable to encode all text.
 
-`ssh HOST "moot ... <&- >&- 2>&- &"` and some supervisors close them. Then the next file or socket gets their number, and
-libraries that never close these numbers end the process.
+`ssh HOST "moot ... <&- >&- 2>&- &"` and some supervisors close them. The next file or socket then reuses a standard descriptor,
+and libraries that refuse to close those descriptors abort the process.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ AS_JSON: Final = "as_json"
 
 
 def prepare() -> None:
-    """Must come before anything else opens a file."""
+    """Reopen closed standard streams and configure their encoding. Must be called before any file is opened."""
     for number, name in enumerate(NAMES):
         if getattr(sys, name) is None:
             descriptor = os.open(os.devnull, os.O_RDWR)
@@ -33,17 +33,18 @@ def prepare() -> None:
     codecs.register_error(AS_JSON, _escaped)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            # By lines, also into a pipe: else the log of a container lacks what functions with @worker print.
+            # Line-buffer pipes too. Otherwise the output of @worker functions would be missing from a container's log.
             stream.reconfigure(errors=AS_JSON, line_buffering=True)
 
 
 def end_with_terminal() -> None:
-    """Let a terminal that is closed, or a lost SSH connection, act as SIGTERM. Not under `nohup`."""
+    """Treat a terminal hangup, such as a lost SSH connection, as SIGTERM, except under `nohup`."""
     terminals = [number for number in OUTPUTS if os.isatty(number)]
 
     def hung_up(*_: object) -> None:
-        signal.signal(signal.SIGHUP, lambda *_: None)  # both the shell and the system tell it, and a second signal is impolite
-        _silence(terminals)  # writing there fails now, which would end the command before it has cleaned up
+        # the shell and the kernel both send it, and a second signal forces an exit
+        signal.signal(signal.SIGHUP, lambda *_: None)
+        _silence(terminals)  # writes would now fail and abort the command before it cleans up
         signal.raise_signal(signal.SIGTERM)
 
     if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
@@ -52,7 +53,7 @@ def end_with_terminal() -> None:
 
 @contextlib.contextmanager
 def lost_if_refused() -> Iterator[None]:
-    """For output of a command whose work matters more. The reader of a log may have ended, or its disk may be full."""
+    """Ignore write errors on non-essential output, for example if the log reader has exited or its disk is full."""
     try:
         yield
     except OSError:
@@ -63,7 +64,7 @@ def lost_if_refused() -> Iterator[None]:
 
 
 def _silence(numbers: list[int]) -> None:
-    """Let what is written to these files from now on go nowhere."""
+    """Redirect these file descriptors to /dev/null."""
     nowhere = os.open(os.devnull, os.O_WRONLY)
     for number in numbers:
         os.dup2(nowhere, number)
@@ -71,7 +72,7 @@ def _silence(numbers: list[int]) -> None:
 
 
 def _escaped(error: UnicodeError) -> tuple[str, int]:
-    """What the terminal cannot show, as JSON writes it. So JSON stays JSON."""
+    """Replace unencodable characters with JSON escapes, so that JSON output stays valid."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
     units = error.object[error.start : error.end].encode("utf-16-be", "surrogatepass")

@@ -1,4 +1,4 @@
-"""`moot status`, `nodes`, `where`: the state of the cluster, its nodes, and the place of a document."""
+"""`moot status`, `nodes`, `where`: shows the health of a cluster, its nodes, and the location of a document."""
 
 from __future__ import annotations
 
@@ -27,33 +27,35 @@ REFRESH_S: Final = 1.0
 @command
 def status(
     cluster: Cluster,
-    watch: Annotated[bool, typer.Option("--watch", help="Show it again every second until Ctrl-C.")] = False,
-    wait_healthy: Annotated[bool, typer.Option("--wait-healthy", help="Wait until it is healthy and nothing moves.")] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Seconds for --wait-healthy.", min=0)] = 60.0,
+    watch: Annotated[bool, typer.Option("--watch", help="Refresh every second until Ctrl-C.")] = False,
+    wait_healthy: Annotated[
+        bool, typer.Option("--wait-healthy", help="Wait until the cluster is healthy and no replica is moving.")
+    ] = False,
+    timeout: Annotated[float, typer.Option("--timeout", help="Timeout for --wait-healthy, in seconds.", min=0)] = 60.0,
     copies: Annotated[
         int | None,
         typer.Option(
             "--copies",
-            help="So many copies are enough for --wait-healthy.",
+            help="Number of replicas per shard that --wait-healthy requires.",
             min=1,
             metavar="N",
             show_default="replication_factor",
         ),
     ] = None,
 ) -> Exit:
-    """Show whether a cluster is healthy, and what to do about problems.
+    """Show the health of a cluster, with a suggested action for each problem.
 
-    It shows each node with its disk, memory and clock, the replicas that move, and how many more failures the cluster survives.
-    "survives 1 more failure" means: whichever node fails next, every shard keeps a majority. If nodes have zones (labels), it
-    also shows what the loss of each zone would mean. A "?" is a value that is not known. After a start the cluster is "unknown"
-    until all shards have reported.
+    The output includes each node's disk, memory and clock, any moving replicas, and the cluster's fault tolerance. "survives 1
+    more failure" means that every shard keeps its quorum whichever node fails next. If nodes have zone labels, the effect of
+    losing each zone is also shown. "?" marks an unknown value. After startup, the state is "unknown" until all shards have
+    reported.
 
-    With --wait-healthy it waits until the cluster is healthy, every shard has as many copies as the cluster was made for, and
-    no replica moves or is going to move. `moot shards why` shows what the replicas wait for. With --copies 1 the first node of
-    a new cluster is enough.
+    With --wait-healthy, the command waits until the cluster is healthy, every shard is fully replicated, and no replica moves
+    are running or pending. `moot shards why` shows what pending moves are waiting for. With --copies 1, the first node of a new
+    cluster is sufficient.
 
-    Exit codes: 0 healthy; with --wait-healthy also all copies are there, and no replica moves. 1 not healthy, or not known yet.
-    3 no node answers. 4 the cluster does not know you, or you have no role in it.
+    Exit codes: 0 healthy (with --wait-healthy, also fully replicated and with no moves). 1 unhealthy or unknown. 3 no node is
+    reachable. 4 authentication failed, or you have no role.
 
     Example: moot status --wait-healthy --timeout 30
     """
@@ -101,18 +103,20 @@ async def _watch(addresses: Sequence[Place], local: LocalCluster | None) -> Exit
 @command
 def nodes(
     cluster: Cluster,
-    why: Annotated[str, typer.Option("--why", metavar="NODE", help="What each node believes about this node, and why.")] = "",
+    why: Annotated[
+        str, typer.Option("--why", metavar="NODE", help="Node whose liveness to explain, as seen by every other node.")
+    ] = "",
 ) -> Exit:
-    """List the nodes: state, address, number of leaders and replicas, release, Python, labels.
+    """List the nodes with their state, address, leader and replica counts, versions and labels.
 
-    If their releases or minor versions of Python differ, a line below the table says how many nodes have each.
+    If the nodes run different releases or Python minor versions, a line below the table counts the nodes on each.
 
-    Each node has its own opinion about which nodes are alive. With --why every node that answers shows its opinion about one
-    node, and the reasons: which nodes could not reach it (directly, through helpers, by stream, on the data path), which node
-    said so, and whether the node refuted it. "reached by" shows which paths work: a firewall may drop datagrams, or gossip may
-    work where Raft does not. An observer that was stalled, or whose health is not 0, is slow itself.
+    Each node has its own view of which nodes are alive. With --why, every reachable node reports its view of the given node and
+    the evidence: which nodes failed to reach it (directly, by indirect probe, by stream or on the data path), who reported
+    that, and whether the node refuted it. "reached by" lists the working paths; for example, a firewall may drop datagrams, or
+    gossip may work while Raft does not. An observer that has stalled, or whose health score is above 0, is itself slow.
 
-    Exit codes: 0. With --why 1 if a node does not believe it alive, 4 if no node knows it. 3 if no node answers.
+    Exit codes: 0 success. 1 a node does not consider it alive (--why). 3 no node is reachable. 4 no node knows it (--why).
 
     Example: moot nodes --why n2
     """
@@ -134,7 +138,7 @@ def nodes(
 
 
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
-    """The nodes of the cluster with their standing."""
+    """Render the nodes with their membership state."""
     labels = sorted({label for row in rows for label in row["labels"]})
     shown = table("node", "state", "standing", "gateway", ">leads", ">replicas", "release", "python", *labels)
     for row in rows:
@@ -153,7 +157,7 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
 
 
 def shard_row(shard: Any) -> dict[str, Any]:
-    """A shard as --json shows it."""
+    """Describe a shard for --json."""
     return {
         "shard": shard.shard_id,
         "hash_begin": shard.hash_begin,
@@ -169,17 +173,17 @@ def shard_row(shard: Any) -> dict[str, Any]:
 
 
 def replicas_cell(row: dict[str, Any]) -> str:
-    """The nodes with replicas of a shard, for people. Learners are marked."""
+    """Format the nodes that hold replicas of a shard, marking learners."""
     return " ".join(f"{node}(learner)" if row["roles"][node] == "learner" else node for node in row["replicas"])
 
 
 @command
 def where(
-    cluster: Cluster, document: Annotated[str, typer.Argument(help="The document: SPACE/KEY", metavar="DOCUMENT")]
+    cluster: Cluster, document: Annotated[str, typer.Argument(help="Document address: SPACE/KEY.", metavar="DOCUMENT")]
 ) -> Exit:
-    """Show where a document is, or would be: its shard, the leader, and the replicas.
+    """Show the shard, leader and replicas of a document, whether or not it exists.
 
-    Exit codes: 0. 1 if the shard has no leader now. 3 if no node answers.
+    Exit codes: 0 success. 1 the shard has no leader now. 3 no node is reachable.
 
     Example: moot where chat/lobby
     """

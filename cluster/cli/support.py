@@ -1,4 +1,4 @@
-"""`moot support bundle`: one file for a bug report."""
+"""`moot support bundle`: collects diagnostics for a bug report."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from cluster.own_folders import private
 def bundle(
     cluster: Cluster,
     file: Annotated[
-        Path | None, typer.Argument(help="Where to write it.", metavar="FILE.zip", show_default="moot-support-TIME.zip")
+        Path | None, typer.Argument(help="Output file.", metavar="FILE.zip", show_default="moot-support-TIME.zip")
     ] = None,
 ) -> None:
-    """Write one file for a bug report: status, settings, logs, metrics and recent errors of all nodes.
+    """Write a support bundle with the status, settings, logs, metrics and recent errors of all nodes.
 
-    It has names of documents and users, but no contents of documents and no secrets. Look into it before you give it away.
+    The bundle contains the names of documents and users, but no document contents or secrets. Review it before you share it.
+    Only operators get a complete bundle.
 
-    Exit codes: 0 written. 2 the file exists. 3 no node answers. 4 the cluster does not know you, or you have no role in
-    it. Only operators get all of it.
+    Exit codes: 0 written. 2 the file already exists. 3 no node is reachable. 4 authentication failed, or you have no role.
 
     Example: moot support bundle slow-answers.zip
     """
@@ -42,12 +42,12 @@ def bundle(
             for name, text in files.items():
                 written.writestr(name, text)
     except FileExistsError:
-        raise WrongUsage(f"{target} exists", state="nothing was written", next_step="name another file") from None
+        raise WrongUsage(f"{target} exists", state="nothing was written", next_step="choose another file name") from None
     except OSError:
         with contextlib.suppress(OSError):
-            target.unlink()  # half a file, as on a full disk, would be in the way of the next try
+            target.unlink()  # a partial file, for example on a full disk, would block the next attempt
         raise
     if_json({"file": str(target), "files": sorted(files), "nodes_missing": missing})
-    say(f"{target} has names of documents and users, but no contents and no secrets: look into it before you give it away")
+    say(f"{target} contains names of documents and users, but no contents or secrets: review it before you share it")
     if missing:
-        say(f"{', '.join(missing)}: not everything is there, see missing.txt; add the log of each", "yellow")
+        say(f"{', '.join(missing)}: some data is missing, see missing.txt; attach the log of each node", "yellow")

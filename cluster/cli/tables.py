@@ -1,5 +1,7 @@
-"""Tables of any length. Rich lays out short ones, and measures and folds each cell for that. It would need a minute for 100,000
-rows, so long ones are plain lines.
+"""Prints tables of any length.
+
+Rich lays out short tables by measuring and wrapping every cell. That would take a minute for 100,000 rows, so long tables are
+printed as plain lines.
 """
 
 from __future__ import annotations
@@ -14,27 +16,28 @@ from rich.table import Table
 from rich.text import Text
 
 LONG_ROWS: Final = 1000
-"""Longer tables are plain lines. The columns are as wide as in so many first rows need."""
+"""Tables with more rows are printed as plain lines, with column widths computed from this many leading rows."""
 CUT_WIDTH_MIN: Final = 12
-"""A column whose cells are cut keeps this width in a narrow terminal."""
+"""The minimum width of a truncated column in a narrow terminal."""
 PIECE_ROWS: Final = 1000
-"""So many lines are written at once."""
+"""The number of lines per write."""
 WORD_MAX: Final = 16
-"""Longer words may be folded. Names and addresses of this machine are no longer."""
+"""Longer words may be wrapped. Names and local addresses fit within this length."""
 _GAP: Final = "  "
 _OBEYED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-"""Characters that a terminal obeys in place of showing them, or that turn others around. Lines and tabs do no harm."""
+"""Terminal control characters and bidirectional overrides. Newlines and tabs are harmless."""
 
 
 def visible(text: str) -> str:
-    """A text with its control characters written out, `\\u001b`: names, payloads and errors come from anybody. JSON stays
-    JSON.
-    """
+    """Escape control characters as `\\u001b`, because names, payloads and errors are untrusted. Valid JSON stays valid."""
     return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 class Rows:
-    """The rows of one table. columns: their names, see `output.table`. Without any name there is no line of names."""
+    """A table for terminal output that adapts its layout to the available width and the number of rows.
+
+    columns: the column names, as in `output.table`. The header row is omitted if all names are empty.
+    """
 
     def __init__(self, columns: tuple[str, ...], title: str) -> None:
         self._columns = columns
@@ -42,7 +45,7 @@ class Rows:
         self._rows: list[tuple[str | Text, ...]] = []
 
     def add(self, *values: object) -> None:
-        """Add a row. None is an empty cell. Text that looks like markup is shown as it is."""
+        """Add a row. None is an empty cell, and markup is not interpreted."""
         cells = tuple(each if isinstance(each, Text) else "" if each is None else visible(str(each)) for each in values)
         if self.is_long:
             cells = tuple(cell.plain if isinstance(cell, Text) else cell for cell in cells)
@@ -50,16 +53,16 @@ class Rows:
 
     @property
     def is_long(self) -> bool:
-        """Whether it is printed as `lines`."""
+        """Whether the table is printed with `lines` instead of Rich."""
         return len(self._rows) > LONG_ROWS
 
     @property
     def width(self) -> int:
-        """How much room it needs so that no cell is folded."""
+        """The width at which no cell wraps."""
         return sum(max(map(_width, cells)) + len(_GAP) for cells in self._by_column()) - len(_GAP)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        """The table, or a list of all its cells where the table would break short words."""
+        """Render as a table, or as a list of name and value pairs if a table would break short words."""
         if not any(self._columns) or self._narrowest() <= options.max_width:
             yield self._table()
             return
@@ -79,13 +82,11 @@ class Rows:
         return tuple(column.lstrip(">=") for column in self._columns)
 
     def _by_column(self) -> Iterator[list[str]]:
-        """The texts of each column, with its name."""
+        """Yield the cell texts of each column, starting with its name."""
         return ([_text(cell) for cell in cells] for cells in zip(self._heads, *self._rows, strict=True))
 
     def _narrowest(self) -> int:
-        """The width that the table needs for its words, and for the columns that are never folded. Of long words, such as keys,
-        only the beginning counts.
-        """
+        """Return the minimum width that breaks no word and wraps no `=` column. Long words, such as keys, count as WORD_MAX."""
         width = -len(_GAP)
         for column, cells in zip(self._columns, self._by_column(), strict=True):
             if column.startswith("="):
@@ -95,7 +96,7 @@ class Rows:
         return width
 
     def _table(self) -> Table:
-        """The table without a frame."""
+        """Build the borderless Rich table."""
         title = self._title or None
         made = Table(box=None, title=title, title_justify="left", title_style="bold", pad_edge=False, padding=(0, 2, 0, 0))
         made.show_header = any(self._columns)
@@ -105,7 +106,7 @@ class Rows:
                 head,
                 justify="right" if column.startswith(">") else "left",
                 no_wrap=is_short or column.startswith("="),
-                overflow="fold",  # nothing is cut off
+                overflow="fold",  # wrap instead of truncating
                 header_style="dim",
             )
         for row in self._rows:
@@ -113,7 +114,7 @@ class Rows:
         return made
 
     def lines(self, width: int) -> Iterator[str]:
-        """One line for each row, in pieces. Only cells of `output.one_line` are cut, to fit into this width."""
+        """Yield the rows as plain lines, in chunks. Only `output.one_line` cells are truncated to fit the width."""
         heads, first = self._heads, self._rows[:LONG_ROWS]
         widths = [max(map(_width, cells)) for cells in zip(heads, *(map(_text, row) for row in first), strict=True)]
         cut = [place for place, cell in enumerate(first[0]) if isinstance(cell, Text) and cell.overflow == "ellipsis"]

@@ -1,16 +1,16 @@
-"""Which cluster a command talks to, and how it proves who acts.
+"""Resolves the cluster that a command targets, and its credentials.
 
-The first of these that is given says where the cluster is:
+The first of these that is present selects the cluster:
 
     --node-data DIR            a node on this machine: the command acts as that node
-    --context NAME             a saved context or a context file; --address chooses some of its nodes
-    --address host:port        a node, repeated for several; MOOT_ADDRESS, separated by commas
-    --data DIR                 the folder of a local cluster; MOOT_CLUSTER
-    MOOT_CONTEXT               as --context
+    --context NAME             a saved context or a context file; --address selects some of its nodes
+    --address host:port        a node; repeatable, or comma-separated in MOOT_ADDRESS
+    --data DIR                 the directory of a local cluster; also MOOT_CLUSTER
+    MOOT_CONTEXT               same as --context
     .moot                      a local cluster in the working directory
-    moot context use NAME      the context in use
+    moot context use NAME      the default context
 
-So a command in the folder of a local cluster does not reach another one by accident.
+With this order, a command run next to a local cluster cannot reach another cluster by accident.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from cluster.local.local_cluster import LocalCluster, NoCluster
 
 
 def way_to(target: Target) -> NamedCluster:
-    """The cluster that the command line names. Raises CommandFailed."""
+    """Return the cluster that the options select. Raises CommandFailed."""
     listed = [part.strip() for each in target.address for part in each.split(",") if part.strip()]
     for address in listed:
         try:
@@ -66,7 +66,7 @@ def _way_of_context(context: Context, listed: Sequence[str]) -> NamedCluster:
 def _way_of_options(listed: Sequence[str], target: Target) -> NamedCluster:
     if not target.token_command:
         if target.ca:
-            raise WrongUsage("--ca is for a secure cluster, which wants a token too", next_step="add --token-command")
+            raise WrongUsage("--ca is for a secure cluster, which also requires a token", next_step="add --token-command")
         return NamedCluster(listed, by_name)
     return NamedCluster(listed, _by_token(from_command(target.token_command), certificate_of(target.ca) if target.ca else ""))
 
@@ -75,7 +75,9 @@ def _by_token(token: Token, ca: str) -> Callable[[str], Mapping[str, Any]]:
     def proof(who: str) -> Mapping[str, Any]:
         if who:
             raise WrongUsage(
-                "the token says who acts", state="nothing was sent", next_step="leave out --as and the variable MOOT_PRINCIPAL"
+                "cannot choose a principal: the token determines it",
+                state="nothing was sent",
+                next_step="omit --as and unset MOOT_PRINCIPAL",
             )
         return {"token": token, "ca": ca}
 

@@ -1,7 +1,7 @@
-"""Options that say which cluster a command talks to and how it proves who acts.
+"""The options that select a command's cluster and credentials.
 
-All but --data stand before the command or after it: `moot --context prod status`, `moot status --context prod`. No command
-mentions them. It has one parameter, `cluster: Cluster` of reach.py, and `targeted` puts the options in its place.
+All except --data can precede or follow the command: `moot --context prod status` or `moot status --context prod`. Commands do
+not declare them. A command has one parameter, `cluster: Cluster` (see reach.py), which `targeted` replaces with these options.
 """
 
 from __future__ import annotations
@@ -15,46 +15,48 @@ from typing import Annotated, Any, Final
 
 import typer
 
-PANEL: Final = "Which cluster"
+PANEL: Final = "Cluster selection"
 DEFAULT_FOLDER: Final = Path(".moot")
 
 
 def option(name: str, help: str, **more: Any) -> Any:
-    """One of the options that say which cluster a command talks to."""
+    """Declare an option in the help panel for cluster selection."""
     return typer.Option(name, help=help, rich_help_panel=PANEL, **more)
 
 
 ContextName = Annotated[
     str,
     option(
-        "--context", "A saved context, see moot context, or the path of a context file. Variable: MOOT_CONTEXT.", metavar="NAME"
+        "--context", "Saved context (see `moot context`) or context file. Environment variable: MOOT_CONTEXT.", metavar="NAME"
     ),
 ]
 NodeData = Annotated[
     str,
-    option("--node-data", "The data directory of a node on this machine. You act as that node, an operator.", metavar="DIR"),
+    option(
+        "--node-data", "Data directory of a local node. The command acts as that node, with the operator role.", metavar="DIR"
+    ),
 ]
 NodeAddresses = Annotated[
-    list[str] | None, option("--address", "A node's gateway; repeat it for several.", metavar="HOST:PORT")
+    list[str] | None, option("--address", "Gateway address of a node. Can be repeated.", metavar="HOST:PORT")
 ]
 Addresses = Annotated[
     list[str] | None,
     option(
         "--address",
-        "A node's gateway; repeat it for several. Default: the local cluster.",
+        "Gateway address of a node. Can be repeated. Default: the local cluster.",
         envvar="MOOT_ADDRESS",
         metavar="HOST:PORT",
     ),
 ]
-"""The same after the command, where the variable counts too."""
-Folder = Annotated[Path, option("--data", "Folder of the local cluster.", envvar="MOOT_CLUSTER", metavar="DIR")]
-Authority = Annotated[str, option("--ca", "With --address: the cluster's certificate.", metavar="FILE")]
-TokenCommand = Annotated[str, option("--token-command", "With --address: a command that prints a token.", metavar="COMMAND")]
+"""The form of --address that follows the command, which also reads the environment variable."""
+Folder = Annotated[Path, option("--data", "Directory of the local cluster.", envvar="MOOT_CLUSTER", metavar="DIR")]
+Authority = Annotated[str, option("--ca", "CA certificate of the cluster, for --address.", metavar="FILE")]
+TokenCommand = Annotated[str, option("--token-command", "Command that prints a token, for --address.", metavar="COMMAND")]
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What was given; empty texts for what was not."""
+    """The values of the command-line options that select a cluster. An option that was not given is empty."""
 
     context: str = ""
     node_data: str = ""
@@ -65,7 +67,7 @@ class Target:
 
     @property
     def options(self) -> list[str]:
-        """As they are written on a command line."""
+        """The options as command-line arguments."""
         single = {"context": self.context, "node-data": self.node_data, "ca": self.ca, "token-command": self.token_command}
         named = [("address", each) for each in self.address]
         if self.folder != DEFAULT_FOLDER:
@@ -74,7 +76,7 @@ class Target:
 
 
 def keyword(name: str, annotation: Any, default: Any = inspect.Parameter.empty) -> inspect.Parameter:
-    """An option that a decorator adds to the signature of a command."""
+    """Create a keyword-only parameter, for a decorator that adds an option to a command."""
     return inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
 
 
@@ -89,24 +91,25 @@ _OPTIONS: Final = (
 
 
 class _Chosen:
-    """Of the command that runs: a process runs one at a time."""
+    """The cluster options that precede the running command. They are global because a process runs one command at a time."""
 
     target = Target()
 
 
 def chosen() -> Target:
-    """What the options before the command say."""
+    """Return the cluster options that precede the command."""
     return _Chosen.target
 
 
 def choose(target: Target) -> None:
-    """For the options before the command."""
+    """Record the cluster options that precede the command."""
     _Chosen.target = target
 
 
 def targeted(function: Callable[..., None]) -> Callable[..., None]:
-    """Give a command the options in the place of its parameter `cluster`, if that is a kind of Target. An option that it has
-    itself is left out.
+    """Replace a command's `cluster` parameter with the cluster options, if its type is a Target.
+
+    Options that the command declares itself are skipped.
     """
     signature = inspect.signature(function, eval_str=True)
     own = dict(signature.parameters)
@@ -121,7 +124,7 @@ def targeted(function: Callable[..., None]) -> Callable[..., None]:
         target = kind(**asdict(chosen()) | given)
         is_named = target.context or target.node_data or target.address
         is_variable = invocation.get_parameter_source("address").name == "ENVIRONMENT"
-        if address and not (is_named and is_variable):  # an option counts more than a variable
+        if address and not (is_named and is_variable):  # an option overrides an environment variable
             target = replace(target, address=tuple(address))
         function(cluster=target, **options)
 

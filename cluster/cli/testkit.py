@@ -17,14 +17,14 @@ HERE: Final = Path()
 
 @command
 def testkit(
-    path: Annotated[Path, typer.Argument(help="The project of the document, or its file.")] = HERE,  # noqa: PT028, it is no test
+    path: Annotated[Path, typer.Argument(help="Project directory or source file of the document.")] = HERE,  # noqa: PT028, it is no test
 ) -> None:
-    """Answer the tests of a document that are not in Python.
+    """Run the simulator as a backend for document tests written in other languages.
 
-    `moot-client/test` starts it. It builds the document, prints a line when it is ready, and then answers each line of JSON
-    with one. It ends with its input. What the document prints goes to the standard error.
+    `moot-client/test` starts this command. It builds the document, prints a line when it is ready, and then responds to each
+    JSON line on stdin with one on stdout. It exits when stdin closes. The document's own output goes to stderr.
 
-    Exit codes: 0 the input has ended. 4 the code is refused, and why.
+    Exit codes: 0 stdin was closed. 4 the code is rejected (the reasons are printed).
 
     Example: moot testkit tally
     """

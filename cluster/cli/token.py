@@ -1,4 +1,4 @@
-"""`moot token`: how users of a secure cluster prove who they are."""
+"""`moot token`: creates and revokes authentication tokens in a secure cluster."""
 
 from __future__ import annotations
 
@@ -24,14 +24,16 @@ def create(
     cluster: Cluster,
     principal: Annotated[
         str,
-        typer.Argument(help="For whom, for example alice@staff. The cluster needs the authority.", metavar="AGENT@AUTHORITY"),
+        typer.Argument(help="User, for example alice@staff. The authority must already exist.", metavar="AGENT@AUTHORITY"),
     ],
-    ttl: Annotated[str, typer.Option("--ttl", help="How long it is valid: 90s, 30m, 2h, 7d; at most 365d.", metavar="TIME")],
+    ttl: Annotated[
+        str, typer.Option("--ttl", help="Validity period, such as 90s, 30m, 2h or 7d; at most 365d.", metavar="TIME")
+    ],
     spaces: Annotated[
         list[str] | None,
         typer.Option(
             "--space",
-            help="Only for documents of this space. May be repeated. Without it the token is for the whole cluster.",
+            help="Space to restrict the token to. Can be repeated. Default: the whole cluster.",
             metavar="SPACE",
         ),
     ] = None,
@@ -39,20 +41,20 @@ def create(
         Path | None,
         typer.Option(
             "--context",
-            help="Write a file for the user instead, with the token, the addresses of nodes and the cluster's certificate.",
+            help="Context file to write instead, with the token, the node addresses and the cluster's CA certificate.",
             metavar="FILE.toml",
         ),
     ] = None,
 ) -> None:
-    """Make a token for a user. Whoever has it can act as that user until it expires.
+    """Create a bearer token for a user. Anyone who has it can act as that user until it expires.
 
-    Only the token goes to stdout, so that scripts can take it. The cluster does not keep it. With --context it goes into a file
-    that has all that the user needs, for `moot context add` and for connect(context=FILE).
+    Only the token is written to stdout, so scripts can capture it. The cluster does not store it. With --context, the token is
+    written to a context file instead, for use with `moot context add` or connect(context=FILE).
 
-    A token with --space is for pages and programs that you trust with no more than that. It administers nothing, whatever the
-    roles of its user.
+    Use --space to limit a token for a page or program to specific spaces. Such a token grants no administrative access,
+    regardless of the user's roles.
 
-    Exit codes: 0 done. 2 the command line is wrong, or the file cannot be written. 3 no node answers. 4 refused.
+    Exit codes: 0 success. 2 invalid usage, or the file cannot be written. 3 no node is reachable. 4 rejected.
 
     Example: moot token create alice@staff --ttl 1h
     """
@@ -76,27 +78,27 @@ def create(
     except OSError as error:
         raise CommandFailed(f"cannot write {context}: {error.strerror}", state="the token is lost", code=Exit.USAGE) from None
     if_json(row | {"context": str(context)})
-    say(f"{context} lets {principal} in, {until}")
-    say("send it by a way that nobody else reads", "dim")
+    say(f"{context} authenticates {principal}, {until}")
+    say("send it over a secure channel", "dim")
 
 
 @changing("moot access changes")
 def revoke(
     cluster: Cluster,
-    principal: Annotated[str, typer.Argument(help="Whose tokens, for example alice@staff.", metavar="AGENT@AUTHORITY")],
+    principal: Annotated[str, typer.Argument(help="User, for example alice@staff.", metavar="AGENT@AUTHORITY")],
     reason: Reason = "",
 ) -> None:
-    """Let no token count any more that a user has now. Open connections of the user end within a second.
+    """Revoke all existing tokens of a user. The user's open connections are closed within a second.
 
-    Tokens that are made later count. So somebody who logs in at a provider has to be locked out there first. Roles stay: moot
-    access revoke.
+    Tokens issued later are valid, so if the user logs in at an identity provider, lock the account there first. Roles are not
+    affected; see `moot access revoke`.
 
-    Exit codes: 0 done. 2 the command line is wrong. 3 no node answers. 4 refused.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected.
 
     Example: moot token revoke alice@staff --reason "lost her laptop"
     """
     answer = cluster.ask("RevokeTokens", principal=principal, reason=reason)
     if_json({"principal": principal, "issuer": answer.issuer})
-    say(f"no token that {principal} has now counts any more")
+    say(f"all existing tokens of {principal} are revoked")
     if answer.issuer:
-        say(f"new ones do: to keep this user out, lock the account at {answer.issuer}")
+        say(f"new tokens are still valid: to keep this user out, lock the account at {answer.issuer}")

@@ -1,4 +1,4 @@
-"""`moot top`: what is busy now."""
+"""`moot top`: shows the current load of a cluster."""
 
 from __future__ import annotations
 
@@ -28,13 +28,14 @@ Listed = Sequence[dict[str, Any]]
 
 
 @command
-def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Show it once, and end.")] = False) -> Exit:
-    """Show what is busy now: nodes, shards, documents, users, handlers and workers.
+def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Print once and exit.")] = False) -> Exit:
+    """Show the current load by node, shard, document, user, handler and worker.
 
-    It shows the last 30 seconds again every second, until Ctrl-C. A share is that of one core: a node at 100 % lets everybody
-    wait. Names of documents and users are for operators. To find out why answers are slow: moot status.
+    The view covers the last 30 seconds and refreshes every second until Ctrl-C. Percentages are relative to one core, so a node
+    at 100% is saturated and delays all its clients. Only operators see the names of documents and users. To diagnose high
+    latency, use `moot status`.
 
-    Exit codes: 0. 3 no node answers. 4 the cluster does not know you, or you have no role in it.
+    Exit codes: 0 success. 3 no node is reachable. 4 authentication failed, or you have no role.
 
     Example: moot top --once
     """
@@ -48,7 +49,7 @@ def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Sho
 
 
 async def _follow(places: Sequence[Place]) -> Exit:
-    """Draw in place. Pipes, and the terminals of some editors, get one picture below the other."""
+    """Redraw in place. Pipes and dumb terminals get consecutive frames instead."""
     if not out.is_terminal or out.is_dumb_terminal:
         async for picture in _pictures(places):
             out.print(Group(picture, Text()))
@@ -60,7 +61,7 @@ async def _follow(places: Sequence[Place]) -> Exit:
 
 
 async def _pictures(places: Sequence[Place]) -> AsyncIterator[RenderableType]:
-    """One each second. Nodes that have answered once are waited for: they restart, or a laptop has lost its network."""
+    """Yield one frame per second. After the first frame, tolerate unreachable nodes, which may be restarting."""
     yield _shown(await busy_data(places))
     while True:
         await asyncio.sleep(REFRESH_S)
@@ -72,14 +73,14 @@ async def _pictures(places: Sequence[Place]) -> AsyncIterator[RenderableType]:
 
 
 def _shown(data: dict[str, Any]) -> RenderableType:
-    """Tables stand side by side as far as there is room, because a live view does not scroll."""
+    """Render one frame. Tables are placed side by side where they fit, because a live view cannot scroll."""
     parts: list[RenderableType] = [Text(f"the last {duration(data['window_ms'])}\n", style="dim"), _nodes(data["nodes"])]
     if data["silent"]:
         parts.append(Text(f"\n{', '.join(data['silent'])}: no answer", style="yellow"))
     tables = [_spent(kind, data[kind]) for kind in KINDS if data[kind]]
     tables += [show(data[kind]) for kind, show in _OTHERS.items() if data[kind]]
     if not tables and not data["named"]:
-        parts.append(Text("\nonly operators are told for whom the nodes work", style="dim"))
+        parts.append(Text("\nonly operators can see the load by document and user", style="dim"))
     line: list[Rows] = []
     for shown in tables:
         if line and sum(each.width + GAP for each in (*line, shown)) - GAP > out.width:
@@ -128,7 +129,7 @@ def _clients(rows: Listed) -> Rows:
 
 
 def _workers(rows: Listed) -> Rows:
-    shown = table("workers", "of", ">in work", ">oldest", ">documents wait", ">behind for")
+    shown = table("workers", "of", ">in progress", ">oldest", ">documents waiting", ">behind for")
     for row in rows:
         oldest, behind = [duration(row[name]) if row[name] else "" for name in ("oldest_ms", "behind_ms")]
         shown.add(row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
@@ -139,7 +140,7 @@ _OTHERS: Final = {"handlers": _handlers, "clients": _clients, "workers": _worker
 
 
 def _time(ms: float | None) -> str:
-    """Handlers and disks may take less than a millisecond."""
+    """Format a duration, with decimals for handlers and disks that take less than a millisecond."""
     return "" if ms is None else f"{ms:.2f} ms" if ms < 1 else duration(ms)
 
 

@@ -1,4 +1,4 @@
-"""`moot wasm build`, `check`: documents in WebAssembly. `moot wasm new` is `moot new --lang c`."""
+"""`moot wasm build`, `check`: builds and validates WebAssembly documents. `moot wasm new` is `moot new --lang c`."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from cluster.typescript.building import build_command as typescript_command
 
 HERE: Final = Path()
 STDERR: Final = 2
-"""Where compilers write, because --json promises one JSON value on the standard output."""
+"""Compilers write to this descriptor, because stdout is reserved for the --json result."""
 
 
-Folder = Annotated[Path, typer.Argument(help="The folder with document.json, or its project.", metavar="FOLDER")]
+Folder = Annotated[Path, typer.Argument(help="Directory that contains document.json, or its project.", metavar="FOLDER")]
 
 
 @command
 def build(folder: Folder = HERE) -> None:
-    """Build the module of a document from its source, and check both module and document.json.
+    """Compile a document's source to a WebAssembly module, and validate the module and document.json.
 
-    The source is beside the module, under its name: tally.c for tally.wasm. The command that builds it is printed. A project in
-    TypeScript is built as its package.json says; `moot dev` and `moot space deploy` do that by themselves.
+    The source file must be next to the module and have the same base name: tally.c for tally.wasm. The compiler command is
+    printed. A TypeScript project is built according to its package.json, which `moot dev` and `moot space deploy` do
+    automatically.
 
-    Exit codes: 0 built. 2 there is no source or no compiler, or the compiler found errors. 4 built, but it would be
-    refused, and why.
+    Exit codes: 0 built. 2 the source or compiler is missing, or compilation failed. 4 built, but a deployment would reject it.
 
     Example: moot wasm build
     """
@@ -47,15 +47,15 @@ def build(folder: Folder = HERE) -> None:
         arguments = typescript_command(folder)
     out.print(shlex.join(arguments), style="dim", soft_wrap=True)
     if subprocess.run(arguments, stdout=STDERR, check=False).returncode:
-        raise WrongUsage(f"{source.name} was not built", next_step="correct what the compiler names")
+        raise WrongUsage(f"{source.name} was not built", next_step="fix the compiler errors")
     _told(_manifest(folder), {"command": arguments})
 
 
 @command
 def check(folder: Folder = HERE) -> None:
-    """Say what is wrong with document.json and its module, as a deployment would. This needs no compiler.
+    """Validate document.json and its module as a deployment would. No compiler is required.
 
-    Exit codes: 0 it can be deployed. 2 there is no document.json. 4 it would be refused, and why.
+    Exit codes: 0 valid. 2 there is no document.json. 4 a deployment would reject it (the reasons are printed).
 
     Example: moot wasm check
     """
@@ -63,17 +63,17 @@ def check(folder: Folder = HERE) -> None:
 
 
 def module_of(manifest: Path) -> Path:
-    """The module that a manifest names. Raises InvalidBundle if it names none."""
+    """Return the path of the module that a manifest names. Raises InvalidBundle if it names none."""
     try:
         return manifest.parent / json.loads(text_of(manifest.read_bytes()))["module"]  # type: ignore[no-any-return]
     except (ValueError, LookupError, TypeError, RecursionError):
-        _schema(manifest)  # says what is wrong, and at which line
+        _schema(manifest)  # raises an error with the cause and line number
         raise
 
 
 def _manifest(folder: Path) -> Path:
     if not any(place.is_file() for place in (folder, *(folder / name for name in (MANIFEST, "pyproject.toml", PACKAGE_JSON)))):
-        raise WrongUsage(f"there is no {folder / MANIFEST}", next_step="moot new NAME --lang c begins a document")
+        raise WrongUsage(f"there is no {folder / MANIFEST}", next_step="create a document: moot new NAME --lang c")
     found = document_path(folder)
     if found.suffix != ".json":
         raise WrongUsage(f"{found} is in Python, which needs no building", next_step="moot dev --check checks it")
@@ -81,7 +81,7 @@ def _manifest(folder: Path) -> Path:
 
 
 def _schema(manifest: Path) -> dict[str, Any]:
-    """Raises InvalidBundle with everything that is wrong."""
+    """Load the document's schema. Raises InvalidBundle with all findings."""
     return BundleLoader().load(from_path(manifest).encode()).schema()
 
 

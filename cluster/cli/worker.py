@@ -1,4 +1,4 @@
-"""`moot worker`: runs the functions that answer what documents ask."""
+"""`moot worker`: runs the worker functions that answer asks from documents."""
 
 from __future__ import annotations
 
@@ -33,12 +33,16 @@ CONCURRENCY: Final = 50
 CONCURRENCY_MAX: Final = 1_000
 PROCESSES_MAX: Final = 64
 GRACE_S: Final = 25.0
-"""How long functions may go on after SIGTERM. Kubernetes kills after 30 s."""
+"""The grace period for running functions after SIGTERM. Kubernetes kills a process after 30 s."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Order:
-    """What one process is to do. first: whether it tells what it runs. parent: the process with which it ends, if any."""
+    """The configuration of one worker process.
+
+    first: whether this process prints the list of functions.
+    parent: the ID of the process whose exit stops this one, or 0.
+    """
 
     path: Path
     spaces: tuple[str, ...]
@@ -51,43 +55,41 @@ class _Order:
 @command
 def worker(
     cluster: Cluster,
-    path: Annotated[Path, typer.Argument(help="A Python file with functions, or a folder.")],
+    path: Annotated[Path, typer.Argument(help="Python file or directory with worker functions.")],
     spaces: Annotated[
         list[str] | None,
         typer.Option(
             "--space",
-            help="Whose documents ask; may be repeated. Default: the spaces of the document classes in the folder.",
+            help="Space to serve. Can be repeated. Default: the spaces of the document classes in the directory.",
             metavar="NAME",
         ),
     ] = None,
-    processes: Annotated[int, typer.Option("--processes", help="How many processes.", min=1, max=PROCESSES_MAX)] = 1,
+    processes: Annotated[int, typer.Option("--processes", help="Number of worker processes.", min=1, max=PROCESSES_MAX)] = 1,
     concurrency: Annotated[
-        int, typer.Option("--concurrency", help="Functions that one process runs at a time.", min=1, max=CONCURRENCY_MAX)
+        int, typer.Option("--concurrency", help="Maximum number of concurrent calls per process.", min=1, max=CONCURRENCY_MAX)
     ] = CONCURRENCY,
-    reload: Annotated[bool, typer.Option("--reload", help="Begin again when a Python file of the folder changes.")] = False,
+    reload: Annotated[bool, typer.Option("--reload", help="Restart when a Python file in the directory changes.")] = False,
     until_stdin_closes: Annotated[
         bool,
-        typer.Option(
-            "--until-stdin-closes", help="Stop when stdin ends, that is, when the process that started this one ends."
-        ),
+        typer.Option("--until-stdin-closes", help="Stop when stdin closes, for example when the parent process exits."),
     ] = False,
 ) -> Exit:
-    """Run the functions of a project that answer what documents ask.
+    """Run a project's worker functions, which answer asks from documents.
 
-    Those are the functions with @worker. Each acts as the principal that it names. A plain cluster and one of `moot up` take
-    that. Elsewhere the token must be that principal's, or its user must have the role `delegate`.
+    Worker functions are marked with @worker, and each acts as the principal that it names. Plain clusters and clusters created
+    by `moot up` allow this. In other clusters, the token must belong to that principal or to a user with the `delegate` role.
 
-    It prints a line for each function, and the traceback of each failure. At SIGTERM and Ctrl-C it takes no more questions.
-    Functions may then end within 25 seconds, and it gives back the rest.
+    The command prints a line for each function, and the traceback of each failure. On SIGTERM or Ctrl-C, it stops accepting
+    asks, gives running functions 25 seconds to finish, and releases the remaining asks.
 
-    Exit codes: 0 ended. 2 a file is wrong, or has no such function. 3 no node answers.
+    Exit codes: 0 normal exit. 2 a file is invalid or has no worker function. 3 no node is reachable.
 
     Example: moot worker shop/ --processes 4
     """
     if not path.exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
     if path.is_file() and path.suffix != ".py":
-        raise WrongUsage(f"{path} is no Python file by its name", state="nothing was started")
+        raise WrongUsage(f"{path} is not a .py file", state="nothing was started")
     if not worker_files(path):
         raise WrongUsage(f"{path} has no functions with @worker", next_step="from moot.workers import worker")
     for space in spaces or ():
@@ -105,7 +107,7 @@ def worker(
 
 
 def _in_child(order: _Order) -> int:
-    """Work in a process of its own. Returns its exit code."""
+    """Run the worker in a child process, and return its exit code."""
     try:
         run(_work(order))
     except (CommandFailed, ClusterError) as error:
@@ -116,14 +118,14 @@ def _in_child(order: _Order) -> int:
 
 
 async def _work(order: _Order) -> None:
-    """Answer questions until the process is told to stop. Raises CommandFailed."""
+    """Answer asks until the process is signaled to stop. Raises CommandFailed."""
     project, spaces = _loaded(order)
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
 
     def told(text: str) -> None:
-        with lost_if_refused():  # else the question would wait for the end of its lease
+        with lost_if_refused():  # otherwise the ask would be stuck until its lease expires
             if wants_json():
                 print_line({"failed": text})
             else:
@@ -148,7 +150,7 @@ async def _work(order: _Order) -> None:
 
 
 def _stop(stop: asyncio.Event, number: int) -> None:
-    """A signal ends this politely, and Ctrl-C after it at once. SIGTERM may come twice: from systemd, and from the parent."""
+    """Stop gracefully on the first signal, and immediately on a later Ctrl-C. Both systemd and the parent may send SIGTERM."""
     if stop.is_set() and number == signal.SIGINT:
         os._exit(int(Exit.INTERRUPTED))
     stop.set()
@@ -165,7 +167,7 @@ def _loaded(order: _Order) -> tuple[Project, tuple[str, ...]]:
         raise WrongUsage(f"{order.path} has no functions with @worker", next_step="from moot.workers import worker")
     if not spaces:
         raise WrongUsage(
-            f"{order.path} has no document classes, so nothing says which space asks", next_step="name it: --space shop"
+            f"cannot determine the space to serve: {order.path} has no document classes", next_step="name it: --space shop"
         )
     return project, spaces
 
@@ -181,22 +183,25 @@ def _tell(project: Project, spaces: tuple[str, ...]) -> None:
 
 
 async def _tell_missing(client: Client, spaces: tuple[str, ...], told: Callable[[str], None]) -> None:
-    """Name the spaces that are not deployed. Functions wait for them, and would do so for ever if the code has another name."""
+    """Warn about spaces that are not deployed. If a space name is wrong, the functions would wait indefinitely."""
     for space in spaces:
         try:
             await client.admin("GetSpace", space=space)
         except UnknownSpace:
-            told(f'{space} is not deployed yet. If its code has another name, say --space NAME, or space="NAME" in the class')
+            told(
+                f"{space} is not deployed yet. If it is deployed under another name, pass --space NAME, or set"
+                ' space="NAME" in the class'
+            )
         except ClusterError:
-            return  # a worker needs no role that may look
+            return  # a worker may not have a role that can read spaces
 
 
 @contextlib.asynccontextmanager
 async def _client_of(way: NamedCluster, principal: str) -> AsyncIterator[Client]:
-    """A client that acts as a principal. Raises what `reached` raises."""
+    """Yield a client that acts as a principal. Raises the same errors as `reached`."""
     try:
         way.proof(principal)
-    except WrongUsage:  # a token says who acts
+    except WrongUsage:  # the token determines the principal
         async with reached(way) as client:
             yield client if await _subject(way.proof("")["token"]) in ("", principal) else client.acting_as(principal)
     else:
@@ -205,7 +210,7 @@ async def _client_of(way: NamedCluster, principal: str) -> AsyncIterator[Client]
 
 
 async def _subject(token: Any) -> str:
-    """Whose token it is; empty if it does not say so."""
+    """Return the principal of a token, or "" if the token does not name one."""
     given = token() if callable(token) else token
     claims = claims_of(await given if isinstance(given, Awaitable) else given)
     return f"{claims.sub}@{claims.authority}" if claims.sub and claims.authority else ""

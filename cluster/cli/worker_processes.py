@@ -1,6 +1,6 @@
-"""The processes of `moot worker`: starts them, begins again when a file changes, and replaces one that was killed.
+"""Supervises the processes of `moot worker`.
 
-They are copies of this process, which has imported what all of them need, but nothing of the project.
+The processes are forked from this one, which has imported their shared modules but none of the project's.
 """
 
 from __future__ import annotations
@@ -19,22 +19,26 @@ from cluster.documents.deploy.project_files import saved_files
 
 LOOK_S: Final = 0.4
 AGAIN_S: Final = 1.0
-"""Pause before a process that was killed is replaced."""
+"""The delay before a killed process is replaced."""
 
 
 class Supervisor:
-    """work: what a process does, by its number from 0 on; returns its exit code. watched: where files may change."""
+    """A supervisor that forks worker processes, replaces killed ones, and restarts all of them when a file changes.
+
+    work: the function that each process runs. It takes the zero-based process number and returns the exit code.
+    watched: the path to watch for changes, if any.
+    """
 
     def __init__(self, work: Callable[[int], int], processes: int, watched: Path | None) -> None:
         self._work = work
         self._count = processes
         self._watched = watched
         self._running: dict[int, int] = {}
-        """The numbers of the processes, by their ids."""
+        """The number of each running process, by process ID."""
         self._stopped = False
 
     def run(self, *, until_stdin_closes: bool) -> int:
-        """Run until this process is told to stop, or all others have ended. Returns the exit code."""
+        """Run until this process is signaled or all workers have exited. Returns the exit code."""
         for each in (signal.SIGINT, signal.SIGTERM):
             signal.signal(each, lambda *_: setattr(self, "_stopped", True))
         seen, code = self._files(), 0
@@ -44,7 +48,7 @@ class Supervisor:
                 break
             time.sleep(LOOK_S)
             for number, ended in self._reap():
-                if ended < 0:  # it was killed, as by the system when memory is short
+                if ended < 0:  # killed by a signal, for example by the OOM killer
                     time.sleep(AGAIN_S)
                     self._start(number)
                 else:
@@ -71,7 +75,7 @@ class Supervisor:
             return
         code = 1
         try:
-            os.setpgid(0, 0)  # Ctrl-C reaches this process alone, and it tells the others
+            os.setpgid(0, 0)  # only the supervisor receives Ctrl-C, and it signals the workers
             signal.signal(signal.SIGINT, signal.default_int_handler)
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
             code = self._work(number)
@@ -82,7 +86,7 @@ class Supervisor:
             os._exit(code)
 
     def _reap(self) -> list[tuple[int, int]]:
-        """(number, exit code) of those that have ended; a negative code is that of a signal."""
+        """Return (number, exit code) for each exited process. A negative code is a signal number."""
         found = []
         for pid in list(self._running):
             ended, status = os.waitpid(pid, os.WNOHANG)
@@ -99,7 +103,7 @@ class Supervisor:
         self._running = {}
 
     def _files(self) -> dict[Path, int]:
-        """When the Python files of the project were changed."""
+        """Return the modification times of the project's Python files."""
         if self._watched is None:
             return {}
         return saved_files(self._watched if self._watched.is_dir() else self._watched.parent, ".py")

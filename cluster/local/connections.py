@@ -16,22 +16,25 @@ from cluster.local.local_cluster import LocalCluster
 from cluster.overview.calls import Way
 
 LOCAL_NAME: Final = "localhost"
-"""Every node has a certificate of the cluster for this name, also if others get one of a public authority."""
+"""Every node has a certificate from the cluster's CA for this name, even if it serves a public certificate for others."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamedCluster(Way):
-    """The cluster that a command names. local: if it is one of `moot up`."""
+    """The addresses and credentials of the cluster that a command targets.
+
+    local: the local cluster, if it was created by `moot up`.
+    """
 
     local: LocalCluster | None = None
 
     @property
     def cluster_id(self) -> str:
-        """The identity that the cluster must have; empty if it is not known."""
+        """The expected cluster ID, or "" if it is unknown."""
         return self.local.cluster_id if self.local is not None else ""
 
     def check(self, address: str) -> None:
-        """Raises AddressTaken if another program answers where a node of this local cluster did."""
+        """Raise AddressTaken if another program now listens on the address of a local node."""
         if self.local is not None:
             self.local.check_address(address)
 
@@ -42,7 +45,7 @@ def by_name(who: str) -> Mapping[str, Any]:
 
 
 def way_of_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> NamedCluster:
-    """The way to the cluster of a node on this machine. Commands act as that node. Raises WrongUsage."""
+    """Return the connection details for a node on this machine. Commands act as that node. Raises WrongUsage."""
     from cluster.local.node_secrets import NodeSecrets
 
     node = NodeSecrets(data_dir)
@@ -55,7 +58,7 @@ def way_of_node(data_dir: Path, listed: Sequence[str] = (), ca: str = "") -> Nam
 
 
 def way_of_local(local: LocalCluster) -> NamedCluster:
-    """The way to a cluster of `moot up`. If it is secure, commands act as one of its nodes."""
+    """Return the connection details for a cluster created by `moot up`. In a secure one, commands act as one of its nodes."""
     if not local.secure:
         return NamedCluster(local.addresses, by_name, local)
     from cluster.local.node_secrets import FolderSecrets
@@ -65,7 +68,7 @@ def way_of_local(local: LocalCluster) -> NamedCluster:
 
 
 def principal_of(given: str) -> str:
-    """The principal that a command acts as in a plain cluster. Raises CommandFailed for a text that is not a principal."""
+    """Return the principal that a command acts as in a plain cluster. Raises CommandFailed if it is invalid."""
     if not given:
         try:
             given = f"{getpass.getuser()}@local"
@@ -75,7 +78,7 @@ def principal_of(given: str) -> str:
 
 
 def checked_principal(who: str) -> str:
-    """The text, if it is a principal. Raises WrongUsage."""
+    """Validate and return a principal. Raises WrongUsage."""
     try:
         Principal.parse(who)
     except InvalidName as error:

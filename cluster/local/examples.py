@@ -23,7 +23,7 @@ async def deploy_examples(client: Client, names: tuple[str, ...] = EXAMPLES) -> 
             await client.admin("DeploySpace", space=name, bundle=from_path(example(name)).encode())
             deployed.append(name)
         except HandlerRefused:
-            if name not in await _spaces(client):  # else another `moot up` has deployed it meanwhile
+            if name not in await _spaces(client):  # otherwise a concurrent `moot up` deployed it
                 raise
     return deployed
 

@@ -1,18 +1,17 @@
-"""Starts `moot` commands as copies of one process that has imported what they need.
+"""Starts `moot` commands by forking a process that has already imported their modules (a fork server).
 
-Most of what a node does until it serves is importing modules: 1 s of CPU, of 1.1 s. A copy of a process shares them with it, in
-memory too. So a local cluster of three nodes starts almost as fast as one node.
+Imports account for 1 s of the 1.1 s of CPU time that a node needs to start. A fork shares the imported modules, including their
+memory, so a local cluster of three nodes starts almost as fast as one node.
 
     this process              launcher process                  node
     start(arguments)  --->    imports once, then forks   --->   runs moot ARGUMENTS
-    poll()            --->    asks the system for the exit code
+    poll()            --->    collects the exit code
 
-Invariant: the launcher process has one thread, and has opened nothing but its socket. So a copy is like a new process, except
-that all copies have the same seed for the hashes of texts.
+Invariant: the launcher process has one thread and has opened only its socket. A fork therefore behaves like a new process,
+except that all forks share the same string hash seed.
 
-The launcher process runs `python -m cluster.cli.launcher`, which imports the commands and calls `serve`.
-
-The launcher process ends with the process that it works for. What it started goes on.
+The launcher process runs `python -m cluster.cli.launcher`, which imports the commands and calls `serve`. It exits with its
+parent, but the processes that it started keep running.
 """
 
 from __future__ import annotations
@@ -31,23 +30,23 @@ from typing import Any, Final, Protocol
 from cluster.other_name import PACKAGE
 
 SUPPORTED = sys.platform == "linux"
-"""macOS forbids much to a copied process that has not become another program."""
+"""On macOS, many system APIs are unsafe after a fork without exec."""
 REQUEST_BYTES_MAX: Final = 1 << 17
 PROGRAMS: Final = frozenset(("cluster", "cluster.cli.launcher", "moot", "moot.cli.launcher"))
-"""The modules that Python runs in started processes. One of them is in the command line of each."""
+"""The main modules of started processes. The command line of each process contains one of them."""
 
 
 class Child(Protocol):
-    """A started process. Its id belongs to it until `poll` has returned the exit code."""
+    """A handle on a child process. Its process ID cannot be reused until `poll` has returned the exit code."""
 
     pid: int
 
     def poll(self) -> int | None:
-        """The exit code, as `subprocess` has it; None while it runs."""
+        """Return the exit code as `subprocess` does, or None while the process is running."""
 
 
 class Launcher:
-    """The launcher process of this process. It is started when it is needed first."""
+    """A client of the fork server that starts local nodes. It starts the server on first use."""
 
     def __init__(self) -> None:
         self._lock = Lock()
@@ -58,7 +57,7 @@ class Launcher:
     def start(
         self, arguments: Sequence[str], folder: Path, environment: Mapping[str, str], stdin: int, stdout: int, stderr: int
     ) -> Child:
-        """Start `moot ARGUMENTS` in a folder and a session of its own. stdin, stdout, stderr: open files, by their numbers."""
+        """Start `moot ARGUMENTS` in `folder`, in a new session. `stdin`, `stdout` and `stderr` are file descriptors."""
         environment = {name: text for name, text in environment.items() if name != "PYTHONOPTIMIZE"}  # see app.main
         if SUPPORTED:
             try:
@@ -71,7 +70,7 @@ class Launcher:
                     if pid:
                         return _Copy(self, self._socket, pid)
             except OSError:
-                pass  # what follows works without the launcher process, or says why nothing does
+                pass  # fall back to Popen, which either works or reports the error
         return subprocess.Popen(
             [sys.executable, "-m", PACKAGE, *arguments],
             cwd=folder,
@@ -83,7 +82,7 @@ class Launcher:
         )
 
     def poll(self, copy: _Copy) -> int | None:
-        """The exit code of a copy. Raises ConnectionError if its launcher process is gone, and with it the exit code."""
+        """Return the exit code of a fork. Raises ConnectionError if its launcher process has exited, which loses the code."""
         with self._lock:
             if copy.code is None:
                 if copy.source is not self._socket:
@@ -92,7 +91,7 @@ class Launcher:
             return copy.code
 
     def close(self) -> None:
-        """End the launcher process. What it started goes on."""
+        """Stop the launcher process. The processes that it started keep running."""
         if self._socket is not None and self._process is not None:
             self._socket.close()
             self._socket = None
@@ -102,7 +101,7 @@ class Launcher:
     def _open(self, environment: Mapping[str, str], log: int) -> None:
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
-            # -P and "/": it must not import from the folder where this process happens to run, nor keep that folder in use.
+            # -P and "/" keep the launcher from importing modules from the current directory or keeping it busy.
             command = [sys.executable, "-P", "-m", "cluster.cli.launcher"]
             self._process = subprocess.Popen(
                 command, cwd="/", env=environment, stdin=theirs.fileno(), stdout=log, stderr=log, start_new_session=True
@@ -110,7 +109,7 @@ class Launcher:
         self._ask()
 
     def _ask(self, request: Mapping[str, Any] | None = None, files: Sequence[int] = ()) -> Any:
-        """The answer to a request, or the first one, which comes when everything is imported."""
+        """Send a request and return its response. Without a request, wait for the message that signals the end of imports."""
         assert self._socket is not None
         try:
             if request is not None:
@@ -119,13 +118,17 @@ class Launcher:
             if not answer:
                 raise ConnectionError("the launcher process has ended")
             return json.loads(answer)
-        except BaseException:  # also Ctrl-C: the next caller must not get this answer
+        except BaseException:  # including Ctrl-C: the next caller must not receive this response
             self.close()
             raise
 
 
 class _Copy:
-    """source: the connection over which it was started. code: its exit code, once it is known."""
+    """A handle on a process that the launcher process forked.
+
+    source: the launcher connection over which it was started.
+    code: its exit code, once known.
+    """
 
     def __init__(self, launcher: Launcher, source: socket.socket, pid: int) -> None:
         self.pid = pid
@@ -138,12 +141,12 @@ class _Copy:
 
 
 LAUNCHER: Final = Launcher()
-"""Starts the nodes of this process."""
+"""The launcher for all nodes that this process starts."""
 
 
 def serve(requests: socket.socket) -> None:
-    """Carry out requests. Returns in each copy, which then is what `moot` would be; the launcher process itself ends here."""
-    requests.send(b"null")  # modules are imported
+    """Serve fork requests. Returns only in a fork, which is then set up like a new `moot` process."""
+    requests.send(b"null")  # signal that the imports are done
     while True:
         text, files, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 3)
         if not text:

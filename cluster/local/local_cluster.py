@@ -1,18 +1,17 @@
-"""The processes and files of a cluster on this machine. `moot up`, the demo, benchmarks and tests use it.
+"""The processes and files of a local cluster, used by `moot up`, the demo, benchmarks and tests.
 
-    FOLDER/cluster.json       nodes, ports, process ids
-    FOLDER/moot.secrets       of a secure cluster: what makes a node a member
-    FOLDER/context.toml       for applications, see `cluster.client.context_file`
-    FOLDER/supervisor         exists while stuck nodes are to be restarted, see `cluster.cli.local_supervisor`
+    FOLDER/cluster.json       nodes, ports and process IDs
+    FOLDER/moot.secrets       the shared secrets of a secure cluster
+    FOLDER/context.toml       the context file for applications, see `cluster.client.context_file`
+    FOLDER/supervisor         exists while stuck nodes are restarted automatically, see `cluster.cli.local_supervisor`
     FOLDER/node-1/moot.toml   the node's configuration
     FOLDER/node-1/node.log    its log
     FOLDER/node-1/data/       its data directory
 
-Ports are chosen once and kept. This module makes no RPCs; `cluster.overview.readiness` checks whether the nodes serve.
+Ports are chosen once and kept. This module makes no RPCs; `cluster.overview.readiness` checks whether the nodes are serving.
 
-Invariant: a signal is sent only to a process with the id and working directory that it had when it was started, and with the
-start time or the program. The operating system may have given the id to another process since, and that process must not be
-harmed.
+Invariant: a process is signaled only if its ID, its working directory, and either its start time or its program match the
+node's. The operating system may have reused the ID for an unrelated process, which must not be harmed.
 """
 
 from __future__ import annotations
@@ -43,14 +42,14 @@ from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
 
 NODES_MAX: Final = 15
 DISK_FREE_BYTES_MIN: Final = 64 << 20
-"""Less than usual: all nodes share the disk of this machine, and each keeps a reserve there."""
+"""Lower than the default, because all nodes share one disk and each keeps its own reserve."""
 REGISTRY_FORMAT: Final = 1
 DATA: Final = "data"
 SECRETS_FILE: Final = "../moot.secrets"
-"""Paths from the folder of a node, where its process runs. The whole folder may be renamed, moved or copied."""
+"""Relative to the node's working directory, so that the cluster's directory can be renamed, moved or copied."""
 SUPERVISOR_FILE: Final = "supervisor"
 NAMES: Final = ("cluster.json", "moot.secrets", "context.toml", "node-*", "lock", SUPERVISOR_FILE, "*.draft")
-"""All that there is in the folder."""
+"""The names of all entries in the cluster's directory."""
 PORTS_PER_NODE: Final = 3
 PORT_BASE: Final = 7400
 STOP_TIMEOUT_S: Final = 15.0
@@ -61,21 +60,21 @@ POLL_INTERVAL_S: Final = 0.02
 
 
 class ClusterExists(InvalidRequest):
-    """The folder already holds a cluster."""
+    """The directory already contains a local cluster."""
 
 
 class NoCluster(ConfigurationInvalid):
-    """There is no local cluster in this folder."""
+    """There is no local cluster in this directory."""
 
-    next_step = "start one: moot up; or name the folder: --data DIR"
+    next_step = "start one: moot up; or select its directory: --data DIR"
 
 
 class ProcessStuck(OperatorError):
-    """A process did not end after it was told to."""
+    """A node process did not exit after it was signaled."""
 
 
 class AddressTaken(Unavailable):
-    """Another program holds a port of a node of the cluster. Whatever answers there is not this cluster."""
+    """Another program is listening on a port that belongs to a node of the local cluster."""
 
     def __init__(self, message: str = "", *, next_step: str = "") -> None:
         super().__init__(message)
@@ -84,11 +83,12 @@ class AddressTaken(Unavailable):
 
 @dataclass(slots=True)
 class LocalNode:
-    """One node of the folder.
+    """The ports and process identity of one node of a local cluster.
 
-    pid: 0 if the node was never started. created_s: the start time of the process, as the operating system has it; 0 if that is
-    hidden.
-    http_port: 0 if the node serves no HTTP. joined: whether it joins the cluster, so that it is not in `initial_nodes`.
+    pid: 0 if the node was never started.
+    created_s: the process start time according to the operating system; 0 if it is unavailable.
+    http_port: 0 if the node does not serve HTTP.
+    joined: whether the node joins an existing cluster instead of being listed in `initial_nodes`.
     """
 
     number: int
@@ -103,22 +103,22 @@ class LocalNode:
 
     @property
     def address(self) -> str:
-        """The address of its gateway."""
+        """The address of the node's gateway."""
         return f"{HOST}:{self.client_port}"
 
     @property
     def url(self) -> str:
-        """The URL at which it serves HTTP; empty if it does not."""
+        """The node's HTTP URL, or "" if it does not serve HTTP."""
         return f"http://{HOST}:{self.http_port}" if self.http_port else ""
 
     @property
     def ports(self) -> list[tuple[int, socket.SocketKind]]:
-        """All ports of the node, and what listens there. Gossip has both."""
+        """All ports of the node with their socket types. Gossip uses both TCP and UDP."""
         streams = [self.client_port, self.peer_port, self.gossip_port, *([self.http_port] if self.http_port else [])]
         return [*((port, socket.SOCK_STREAM) for port in streams), (self.gossip_port, socket.SOCK_DGRAM)]
 
     def initial(self) -> InitialNode:
-        """Its entry in the list `initial_nodes`."""
+        """Return the node's entry for `initial_nodes`."""
         return InitialNode(NodeId(self.node_id), HOST, self.client_port, self.peer_port, self.gossip_port)
 
 
@@ -129,11 +129,14 @@ class _Registry:
     settings: dict[str, str | int]
     nodes: list[LocalNode] = field(default_factory=list)
     highest: int = 0
-    """The highest number that a node of the folder ever had. Names of removed nodes are not used again."""
+    """The highest node number ever assigned. The names of removed nodes are never reused."""
 
 
 class LocalCluster:
-    """The nodes of one folder. `create` and `open` make it; they start no process."""
+    """A manager for the node processes and files of a cluster on this machine.
+
+    Obtain one with `create` or `open`. Neither starts a process.
+    """
 
     def __init__(self, folder: Path, registry: _Registry, *, tied: bool = False) -> None:
         self.folder = folder
@@ -141,7 +144,7 @@ class LocalCluster:
         self._registry = registry
         self._children: dict[int, Child] = {}
         self._ties: dict[int, int] = {}
-        """Process id -> this end of the pipe that is its stdin."""
+        """The write end of each child's stdin pipe, by process ID."""
         self._exit_codes: dict[int, int] = {}
 
     @classmethod
@@ -157,16 +160,19 @@ class LocalCluster:
         http: bool = False,
         secure: bool = False,
     ) -> LocalCluster:
-        """Write the folder of a new cluster.
+        """Create the directory of a new cluster.
 
-        settings: further values of moot.toml, the same for all nodes. near: the first of the preferred ports; 0 for any ports.
-        tied: nodes stop when this process ends, however it ends. http: whether nodes serve HTTP. secure: whether nodes and
-        users have to prove who they are.
-        Raises ClusterExists if the folder has a cluster, InvalidRequest if a number is not possible, ConfigurationInvalid for
-        settings.
+        settings: additional moot.toml settings for all nodes.
+        near: the first of the preferred ports; 0 for any ports.
+        tied: whether the nodes stop when this process exits for any reason.
+        http: whether the nodes serve HTTP.
+        secure: whether nodes and users must authenticate.
+
+        Raises ClusterExists if the directory has a cluster, InvalidRequest if a number is out of range, and
+        ConfigurationInvalid for invalid settings.
         """
         if not 1 <= nodes <= NODES_MAX:
-            raise InvalidRequest(f"a local cluster has 1 to {NODES_MAX} nodes, not {nodes}")
+            raise InvalidRequest(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}")
         if (folder / "cluster.json").exists():
             raise ClusterExists(f"{folder} already holds a cluster")
         ports = choose_ports(nodes, PORTS_PER_NODE + http, near)
@@ -189,14 +195,14 @@ class LocalCluster:
 
     @classmethod
     def open(cls, folder: Path) -> LocalCluster:
-        """The cluster of a folder. Raises NoCluster."""
-        folder = folder.absolute()  # as `moot up` wrote it into the command line of each process
+        """Open the cluster in a directory. Raises NoCluster."""
+        folder = folder.absolute()  # must match the path in the command line of each process
         try:
             raw = json.loads((folder / "cluster.json").read_text())
             registry = _Registry(raw["format"], raw["shards"], raw["settings"], [LocalNode(**each) for each in raw["nodes"]])
             registry.highest = raw.get("highest", 0)
             if "secrets_file" in registry.settings:
-                registry.settings["secrets_file"] = SECRETS_FILE  # earlier releases wrote where it was
+                registry.settings["secrets_file"] = SECRETS_FILE  # earlier releases stored an absolute path
         except FileNotFoundError:
             raise NoCluster(f"there is no local cluster in {folder}") from None
         except (ValueError, KeyError, TypeError) as error:
@@ -206,7 +212,7 @@ class LocalCluster:
         return cls(folder, registry)
 
     def keep_private(self) -> None:
-        """Make the folder, or tighten it if an earlier release made it."""
+        """Create the directory with owner-only permissions, or tighten those that an earlier release set."""
         keep_private(self.folder, NAMES)
 
     def _make_secrets(self) -> None:
@@ -217,17 +223,17 @@ class LocalCluster:
 
     @property
     def secure(self) -> bool:
-        """Whether nodes and users have to prove who they are."""
+        """Whether nodes and users must authenticate."""
         return "secrets_file" in self._registry.settings
 
     @property
     def _first_secrets(self) -> Path:
-        """What new nodes of a secure cluster begin with."""
+        """The initial secrets file for new nodes of a secure cluster."""
         return self.folder.absolute() / "moot.secrets"
 
     @property
     def secrets_path(self) -> Path:
-        """The newest secrets of a secure cluster. If they were replaced while it ran, its nodes have them."""
+        """The path of the newest secrets. After a rotation, they are in the nodes' data directories."""
         found = {self._first_secrets: 0}
         for node in self.nodes:
             path = self.data_path(node) / "secrets" / "cluster.json"
@@ -237,7 +243,7 @@ class LocalCluster:
 
     @property
     def context_path(self) -> Path:
-        """How applications reach the cluster."""
+        """The path of the context file for applications."""
         return self.folder / "context.toml"
 
     @property
@@ -247,7 +253,7 @@ class LocalCluster:
 
     @property
     def cluster_id(self) -> str:
-        """The id of the cluster; empty until a node has begun it."""
+        """The cluster ID, or "" until a node has bootstrapped the cluster."""
         from cluster.node.membership.cluster_file import load_cluster_file
 
         found = (load_cluster_file(self.data_path(node)) for node in self.nodes)
@@ -255,12 +261,12 @@ class LocalCluster:
 
     @property
     def addresses(self) -> list[str]:
-        """Gateways of all nodes, those whose process runs first."""
+        """The gateway addresses of all nodes, running nodes first."""
         order = {"running": 0, "starting": 0, "paused": 1, "stopped": 2}
         return [node.address for node in sorted(self.nodes, key=lambda node: order[self.state(node)])]
 
     def find(self, name: str) -> LocalNode:
-        """A node by its number or its id. Raises InvalidRequest."""
+        """Look up a node by number or ID. Raises InvalidRequest."""
         for node in self.nodes:
             if name in (str(node.number), node.node_id):
                 return node
@@ -268,11 +274,11 @@ class LocalCluster:
         raise InvalidRequest(f"there is no node {name!r} in {self.folder}; there are {known}")
 
     def directory(self, node: LocalNode) -> Path:
-        """The node's folder."""
+        """The node's working directory."""
         return self.folder / f"node-{node.number}"
 
     def log_path(self, node: LocalNode) -> Path:
-        """The log of all runs of the node."""
+        """The node's log file, which all runs append to."""
         return self.directory(node) / "node.log"
 
     def data_path(self, node: LocalNode) -> Path:
@@ -280,7 +286,7 @@ class LocalCluster:
         return self.directory(node) / DATA
 
     def configure(self, node: LocalNode, **settings: str | int | Mapping[str, str] | tuple[InitialNode, ...]) -> None:
-        """Write the moot.toml of a node, with further settings for this node only. The node reads it when it starts."""
+        """Write a node's moot.toml with additional settings for this node only. They take effect on its next start."""
         first = [each for each in self.nodes if not each.joined]
         values: dict[str, object] = {
             "shard_count": self._registry.shards,
@@ -309,7 +315,7 @@ class LocalCluster:
         return self.directory(node) / "moot.toml"
 
     def _mend_paths(self, node: LocalNode) -> None:
-        """Earlier releases wrote where the folder was when it was made."""
+        """Replace the absolute paths that earlier releases wrote with relative ones."""
         written = self._config_path(node).read_text()
         text = re.sub(rf'^data_dir = ".*/node-{node.number}/data"$', f'data_dir = "{DATA}"', written, flags=re.MULTILINE)
         text = re.sub(r'^secrets_file = ".*/moot\.secrets"$', f'secrets_file = "{SECRETS_FILE}"', text, flags=re.MULTILINE)
@@ -318,14 +324,14 @@ class LocalCluster:
 
     @property
     def _ports(self) -> list[int]:
-        """The ports of all nodes, also of those that are stopped."""
+        """The ports of all nodes, including stopped ones."""
         return [port for node in self.nodes for port, _ in node.ports]
 
     def add(self) -> LocalNode:
         """Add a node. It joins the cluster when it is started. Raises InvalidRequest if there are too many."""
         number = max(self._registry.highest, *[node.number for node in self.nodes]) + 1
         if len(self.nodes) >= NODES_MAX:
-            raise InvalidRequest(f"a local cluster has 1 to {NODES_MAX} nodes, not {len(self.nodes) + 1}")
+            raise InvalidRequest(f"a local cluster must have 1 to {NODES_MAX} nodes, not {len(self.nodes) + 1}")
         client, peer, gossip = choose_ports(1, PORTS_PER_NODE, kept=self._ports)[0]
         node = LocalNode(number, f"n{number}", client, peer, gossip, joined=True)
         if self.secure and self.secrets_path != self._first_secrets:
@@ -337,15 +343,15 @@ class LocalCluster:
         return node
 
     def readdress(self, node: LocalNode) -> None:
-        """Give a stopped node other ports. The cluster learns them when the node starts."""
+        """Assign new ports to a stopped node. The cluster learns them when the node starts."""
         node.client_port, node.peer_port, node.gossip_port = choose_ports(1, PORTS_PER_NODE, kept=self._ports)[0]
         self.configure(node)
         self._save()
 
     def forget(self, node: LocalNode) -> None:
-        """Forget a node that was removed from the cluster. It is never started again; its directory stays.
+        """Drop a node that was removed from the cluster. It is never started again, but its directory is kept.
 
-        Its process ends by itself; if it does not, it is killed.
+        Its process is killed if it does not exit on its own.
         """
         process = self.process(node)
         if process is not None:
@@ -361,19 +367,19 @@ class LocalCluster:
     # processes
 
     def process(self, node: LocalNode) -> psutil.Process | None:
-        """The process of the node, if the process that was started still runs."""
+        """Return the node's process, or None if it is no longer running."""
         self._reap()
         if not node.pid or node.pid in self._exit_codes:
             return None
         try:
             process = psutil.Process(node.pid)
             if node.pid in self._children:
-                # The id of a child is not reused before `_reap`. An ending process has no directory to check.
+                # A child's ID is not reused before `_reap`. An exiting process has no working directory to check.
                 return process
             if process.status() == psutil.STATUS_ZOMBIE:
                 return None
             same = node.created_s > 0 and abs(_created_s(process) - node.created_s) <= START_TIME_TOLERANCE_S
-            if not same:  # start times look different after the machine's clock was set
+            if not same:  # start times shift when the system clock is set
                 same = not PROGRAMS.isdisjoint(process.cmdline())
             if same and os.path.samefile(process.cwd(), self.directory(node)):
                 return process
@@ -392,14 +398,14 @@ class LocalCluster:
             return "stopped"
 
     def check_ports(self, *nodes: LocalNode) -> None:
-        """Raises AddressTaken if another program holds a port of one of these nodes. Ports of nodes that run are their own."""
+        """Raise AddressTaken if another program uses a port of one of these nodes. Running nodes are skipped."""
         for node in nodes:
             if self.process(node) is None:
                 for port, kind in node.ports:
                     self._check_port(node, port, kind)
 
     def check_address(self, address: str) -> None:
-        """Raises AddressTaken if another program holds the address of a node's gateway."""
+        """Raise AddressTaken if another program uses the address of a node's gateway."""
         for node in self.nodes:
             if node.address == address and self.process(node) is None:
                 self._check_port(node, node.client_port, socket.SOCK_STREAM)
@@ -407,39 +413,39 @@ class LocalCluster:
     def _check_port(self, node: LocalNode, port: int, kind: socket.SocketKind) -> None:
         if is_free(port, kind):
             return
-        who, next_step = "a program of another user", "end it"
+        who, next_step = "a program of another user", "stop it"
         with contextlib.suppress(psutil.Error, OSError):
             if (process := holder_of(port, kind)) is not None:
                 who = f"{process.name()} (process {process.pid})"
                 directory = Path(process.cwd())
                 if self.directory(node).exists() and directory.samefile(self.directory(node)):
-                    return  # the node itself, with another process id than the folder knows
+                    return  # the node itself, under a process ID that the registry does not have
                 if (directory.parent / "cluster.json").exists():
                     who = f"a node of another cluster, {directory.parent} (process {process.pid})"
                     next_step = f"stop that cluster: moot down --data {directory.parent}"
         raise AddressTaken(
-            f"port {port} belongs to {node.node_id} of {self.folder}, but {who} answers there",
+            f"port {port} belongs to {node.node_id} of {self.folder}, but is in use by {who}",
             next_step=f"{next_step}; or start a new cluster, on other ports: moot up --data DIR",
         )
 
     def process_row(self, node_id: str) -> dict[str, str | int | None]:
-        """The process of a node as `moot status --json` shows it: see `cluster.overview.status.Processes`."""
+        """Describe a node's process for `moot status --json`, as `cluster.overview.status.Processes` requires."""
         node = next((each for each in self.nodes if each.node_id == node_id), None)
         if node is None:
             return {"process": None, "pid": None}
         return {"process": self.state(node), "pid": node.pid if self.process(node) is not None else None}
 
     def exit_code(self, node: LocalNode) -> int | None:
-        """The exit code of the node's last process, if this object started it and it has ended."""
+        """Return the exit code of the node's last process, if this object started it and it has exited."""
         self._reap()
         return self._exit_codes.get(node.pid)
 
     def _reap(self) -> None:
-        """Collect the exit codes of children that have ended."""
+        """Collect the exit codes of exited children."""
         for pid, child in list(self._children.items()):
             try:
                 code = child.poll()
-            except ConnectionError:  # nobody knows its exit code, but `process` still finds it
+            except ConnectionError:  # the exit code is lost, but `process` can still find the process
                 self._children.pop(pid, None)
                 continue
             if code is not None:
@@ -449,9 +455,11 @@ class LocalCluster:
                 self._children.pop(pid, None)  # another thread that kills a node may have removed it already
 
     def start(self, node: LocalNode, flags: Sequence[str] = ()) -> bool:
-        """Start the process of the node unless it runs. Returns whether it was started. The node does not serve yet.
+        """Start the node's process unless it is running, without waiting for it to serve. Returns whether it was started.
 
-        flags: settings that count only until the process ends. Raises AddressTaken.
+        flags: settings for this run only.
+
+        Raises AddressTaken.
         """
         with self._locked():
             if self.process(node) is not None:
@@ -478,7 +486,7 @@ class LocalCluster:
         return True
 
     def kill(self, node: LocalNode) -> bool:
-        """Kill the process of the node, as a crash would, and wait until it has ended. Returns whether there was one."""
+        """Kill the node's process with SIGKILL and wait for it to exit. Returns whether it was running."""
         process = self.process(node)
         if process is None:
             return False
@@ -487,7 +495,7 @@ class LocalCluster:
         return True
 
     def kill_all(self) -> int:
-        """Kill all nodes at the same time. Returns how many processes there were."""
+        """Kill all nodes simultaneously. Returns the number of processes killed."""
         found = [(node, process) for node in self.nodes if (process := self.process(node)) is not None]
         for _, process in found:
             self._signal(process, signal.SIGKILL)
@@ -515,11 +523,11 @@ class LocalCluster:
         return True
 
     def stop(self, node: LocalNode) -> bool:
-        """Tell the node to stop, and wait. It is killed if it takes too long. Returns whether it stopped by itself."""
+        """Stop the node and wait, killing it after a timeout. Returns whether it stopped gracefully."""
         return self._stop([node])
 
     def stop_all(self) -> bool:
-        """Stop all nodes at the same time. Returns whether all stopped by themselves."""
+        """Stop all nodes concurrently. Returns whether all stopped gracefully."""
         return self._stop(self.nodes)
 
     def _stop(self, nodes: list[LocalNode]) -> bool:
@@ -538,7 +546,7 @@ class LocalCluster:
         return polite
 
     def _signal(self, process: psutil.Process, number: int) -> None:
-        # psutil compares the start time again before it sends the signal, so no other process can get it.
+        # psutil rechecks the start time before signaling, which guards against ID reuse.
         with contextlib.suppress(psutil.NoSuchProcess):
             process.send_signal(number)
 
@@ -546,31 +554,31 @@ class LocalCluster:
         deadline = time.monotonic() + timeout_s
         while self.process(node) is not None or process.pid in self._children:
             if time.monotonic() >= deadline:
-                raise ProcessStuck(f"process {process.pid} of {node.node_id} did not end within {timeout_s:.0f} s")
+                raise ProcessStuck(f"process {process.pid} of {node.node_id} did not exit within {timeout_s:.0f} s")
             time.sleep(POLL_INTERVAL_S)
         self._reap()
 
-    # the file
+    # the registry file
 
     def _save(self) -> None:
         replace_file(self.folder / "cluster.json", (json.dumps(asdict(self._registry), indent=2) + "\n").encode())
 
     @contextlib.contextmanager
     def _alone(self) -> Iterator[None]:
-        """Let only one command at a time make the cluster, or start processes."""
+        """Hold the lock that serializes creating the cluster and starting processes across commands."""
         with open(self.folder / "lock", "w", encoding="utf-8", opener=private) as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
 
     @contextlib.contextmanager
     def _locked(self) -> Iterator[None]:
-        """Be alone, and read the process ids that other commands have written."""
+        """Hold the lock, and reload the process IDs that other commands have written."""
         with self._alone():
             self.refresh()
             yield
 
     def refresh(self) -> None:
-        """Read which processes other commands have started, and which nodes they have removed."""
+        """Reload the processes that other commands have started and the nodes that they have removed."""
         written = LocalCluster.open(self.folder)._registry
         newest = {node.number: node for node in written.nodes}
         self._registry.highest = max(self._registry.highest, written.highest)
@@ -580,7 +588,7 @@ class LocalCluster:
 
 
 def _created_s(process: psutil.Process) -> float:
-    """When a process was started; 0 if nobody can tell, because this /proc has processes only."""
+    """Return the start time of a process, or 0 if /proc is mounted without the system's boot time."""
     try:
         return process.create_time()
     except FileNotFoundError:
@@ -588,8 +596,8 @@ def _created_s(process: psutil.Process) -> float:
 
 
 def environment_of_children() -> dict[str, str]:
-    """The environment of processes of a local cluster: with this package on the path, and without MOOT_*, which would override
-    its moot.toml.
+    """Return the environment for child processes: with this package on the path, and without MOOT_* variables, which would
+    override moot.toml.
     """
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ENVIRONMENT_PREFIX)}
     here = str(Path(__file__).parents[2])
@@ -598,8 +606,9 @@ def environment_of_children() -> dict[str, str]:
 
 
 def forget_removed(names: Collection[str], folder: Path) -> None:
-    """Forget nodes that were removed from the cluster of a folder, so that `moot up` does not start them and `moot status` does
-    not ask them. Names that the folder does not have are ignored.
+    """Drop removed nodes from a local cluster, so that `moot up` does not start them and `moot status` does not query them.
+
+    Unknown names are ignored.
     """
     local = LocalCluster.open(folder)
     for node in [each for each in local.nodes if each.node_id in names]:
@@ -607,18 +616,18 @@ def forget_removed(names: Collection[str], folder: Path) -> None:
 
 
 def exited(local: LocalCluster) -> str:
-    """Which process has ended although it should run, with the end of its log; empty if there is none."""
+    """Describe a node process that exited unexpectedly, with the end of its log. Returns "" if there is none."""
     for node in local.nodes:
         if node.pid and local.process(node) is None:
             code = local.exit_code(node)
             if code == 0:
-                return f"{node.node_id} was told to stop, as `moot down` does"
+                return f"{node.node_id} was stopped, for example by `moot down`"
             return f"{node.node_id} exited with {code}: {last_words(local.log_path(node))}"
     return ""
 
 
 def last_words(path: Path, lines: int = 3) -> str:
-    """The last lines of a log, where a node tells why it stopped."""
+    """Return the last lines of a log, which explain why the node stopped."""
     try:
         text = path.read_text(encoding="utf-8", errors="replace")
     except OSError:

@@ -1,7 +1,7 @@
-"""Acts as a node of this machine: whoever can read its secrets signs the tokens that its cluster takes.
+"""Signs tokens with the secrets of a node on this machine, so that a command can act as that node.
 
-This is how the first operator gets in, and how one gets in when all tokens have expired. Nothing is printed or stored: each
-token is valid for a minute.
+This gives the first operator access, and restores access when all tokens have expired. Tokens are valid for one minute and are
+never printed or stored.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ PROBE_TIMEOUT_S: Final = 1.0
 
 
 class NodeSecrets:
-    """The data directory of a node. Raises WrongUsage if it is none, or cannot be read."""
+    """The identity and secrets of a local node, loaded from its data directory.
+
+    Raises WrongUsage if the directory is unreadable or is not a node's data directory.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         try:
@@ -39,8 +42,8 @@ class NodeSecrets:
             ) from None
         if identity is None or cluster is None:
             raise WrongUsage(
-                f"{data_dir} is not the data directory of a node that has a cluster",
-                next_step="name the directory that the node has as data_dir",
+                f"{data_dir} is not the data directory of a node that has joined a cluster",
+                next_step="pass the node's data_dir",
             )
         self.node_id = identity.node_id
         self.secrets = secrets
@@ -48,55 +51,58 @@ class NodeSecrets:
 
     @property
     def addresses(self) -> list[str]:
-        """Where this machine reaches the node's gateway."""
+        """The address at which this machine can reach the node's gateway."""
         return [_reachable(self._cluster, self.node_id)]
 
     def token(self, who: str) -> Callable[[], str]:
-        """A source of tokens for a principal; if empty, for the node itself, which is an operator."""
+        """Return a token source for a principal.
+
+        If `who` is empty, the tokens are for the node itself, which is an operator.
+        """
         assert self.secrets is not None, "a plain cluster takes no tokens"
         return signing(self.secrets, self._cluster.cluster_id.hex(), who or f"{self.node_id}@{NODE_AUTHORITY}")
 
 
 class FolderSecrets:
-    """The secrets of a secure cluster of `moot up`."""
+    """The secrets of a secure cluster created by `moot up`, used to sign tokens for CLI commands."""
 
     def __init__(self, local: LocalCluster) -> None:
         self._local = local
 
     @property
     def _secrets(self) -> Secrets:
-        """Read each time, because they may be replaced while a command runs."""
+        """The current secrets. They are read on each use because they can be rotated while a command runs."""
         path = self._local.secrets_path
         return Secrets.decode(path.read_bytes(), str(path))
 
     @property
     def authority(self) -> str:
-        """The certificate by which clients check the gateways."""
+        """The CA certificate with which clients verify the gateways."""
         return self._secrets.authority.certificate_pem.decode()
 
     def token(self, who: str) -> Callable[[], str]:
-        """A source of tokens, see `NodeSecrets.token`. It raises Unavailable until a node has begun the cluster."""
+        """Return a token source like `NodeSecrets.token`. The source raises Unavailable until the cluster is bootstrapped."""
 
         def sign() -> str:
             cluster_id = self._local.cluster_id
             if not cluster_id:
-                raise Unavailable("the cluster has not begun yet")
+                raise Unavailable("the cluster has not been bootstrapped yet")
             return signing(self._secrets, cluster_id, who or f"{self._local.nodes[0].node_id}@{NODE_AUTHORITY}")()
 
         return sign
 
 
 def signing(secrets: Secrets, cluster_id: str, who: str) -> Callable[[], str]:
-    """A source of tokens for a principal."""
+    """Return a token source for a principal."""
     signer = TokenSigner(secrets.token_key, cluster_id)
     return lambda: signer.create(who, TOKEN_TTL_S, int(time.time()))
 
 
 def _reachable(cluster: ClusterFile, node_id: str) -> str:
-    """The address that other machines use, or loopback: behind NAT the first does not work from inside."""
+    """Return the node's advertised address, or loopback if that is unreachable from this machine, as behind NAT."""
     own = next((each for each in cluster.peers if each.node_id == node_id), None)
     if own is None:
-        raise ConfigurationInvalid(f"the directory does not know the address of {node_id}: name it by --address")
+        raise ConfigurationInvalid(f"the data directory has no address for {node_id}: pass it with --address")
     places = [(own.host, own.client_port), ("127.0.0.1", own.client_port)]
     for place in places:
         try:

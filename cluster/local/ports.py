@@ -1,4 +1,4 @@
-"""Ports of this machine: finds free ones, and says which process holds one."""
+"""Finds free local ports, and the process that holds a port."""
 
 from __future__ import annotations
 
@@ -20,16 +20,18 @@ from cluster.errors import InvalidRequest
 HOST: Final = "127.0.0.1"
 PORT_STEP: Final = 10
 SEARCH_PORTS: Final = range(20_000, 32_000)
-"""Below the range that operating systems use for outgoing connections, which could take a port before the node starts."""
+"""Below the ephemeral port range, so that an outgoing connection cannot take a port before the node starts."""
 SEARCH_ATTEMPTS_MAX: Final = 2_000
 
 _found_lately: Final[deque[int]] = deque(maxlen=256)
-"""They look free until their nodes listen, and this process may make another cluster before that."""
+"""Recently chosen ports. They appear free until their nodes listen, and this process may create another cluster before then."""
 
 
 def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] = ()) -> list[tuple[int, ...]]:
-    """Free ports for some owners: from `near` on, in steps, if all of these are free; else any. each: ports for each owner.
-    kept: ports of others that do not run now.
+    """Choose `each` free ports for each of `owners` nodes.
+
+    Ports are assigned in steps from `near` if all of those are free, and randomly otherwise. `kept` lists the ports of stopped
+    nodes, which must be avoided.
     """
     if near:
         wanted = [tuple(range(near + PORT_STEP * place, near + PORT_STEP * place + each)) for place in range(owners)]
@@ -50,14 +52,14 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
 
 @contextlib.contextmanager
 def preferred(near: int) -> Iterator[int]:
-    """For a command that starts a cluster: `near` for `choose_ports`, or 0 while another such command prefers the same ports.
+    """Reserve the preferred port range while a cluster starts. Yields `near`, or 0 if another command has reserved it.
 
-    They look free until the nodes listen. Two clusters that begin together would take the same ones.
+    Ports appear free until the nodes listen, so two clusters that start concurrently would otherwise choose the same ones.
     """
     try:
         path = Path(tempfile.gettempdir()) / f"moot-{os.getuid()}-{near}.lock"
         lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
-    except OSError:  # without a place for it, nobody else is asked
+    except OSError:  # the lock file is unavailable, so proceed without coordination
         yield near
         return
     try:
@@ -75,7 +77,7 @@ def _is_free_for_all(port: int) -> bool:
 
 
 def is_free(port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> bool:
-    """Whether a program could listen there now."""
+    """Whether the port can be bound now."""
     with socket.socket(socket.AF_INET, kind) as probe:
         if kind == socket.SOCK_STREAM:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -87,7 +89,7 @@ def is_free(port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> bool:
 
 
 def holder_of(port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> psutil.Process | None:
-    """The process that listens there; None if there is none, or if this user may not see it."""
+    """Return the process that listens on a port, or None if there is none or this user cannot see it."""
     try:
         found = psutil.net_connections("tcp" if kind == socket.SOCK_STREAM else "udp")
         for each in found:

@@ -1,4 +1,4 @@
-"""Which command makes a module of WebAssembly from its source. Compilers are looked for, never installed."""
+"""Chooses the command that compiles a source file to a WebAssembly module. Compilers are located, never installed."""
 
 from __future__ import annotations
 
@@ -15,21 +15,22 @@ from cluster.command_errors import WrongUsage
 from cluster.other_name import PACKAGE
 
 SUFFIXES: Final = (".c", ".ts", ".rs", ".js", ".py")
-"""Of sources that can be built."""
+"""The suffixes of supported source files."""
 INSTALL_JAVASCRIPT: Final = "npm install componentize-qjs binaryen"
 INSTALL_PYTHON: Final = "pip install componentize-py"
 STACK_BYTES: Final = 64 * 1024
 MEMORY_BYTES: Final = 256 * 1024
-"""With which a module begins. It is enough for most calls: an instance whose memory has grown is not kept for the next one. But
-each call looks through all of it.
+"""The initial memory of a module. It should suffice for most calls, because an instance whose memory has grown is not reused.
+
+It should not be larger, because every call scans all of it.
 """
 _RUST_TARGET: Final = "wasm32-unknown-unknown"
 _WIT: Final = files("cluster.wasm") / "moot.wit"
-"""What a component exports."""
+"""The interface that a component exports."""
 
 
 def source_of(module: Path) -> Path:
-    """The source of a module. Raises WrongUsage if there is none."""
+    """Return the source file of a module. Raises WrongUsage if there is none."""
     if module.suffix != ".wasm":
         raise WrongUsage(f"document.json names {module.name!r} as its module, not NAME.wasm", state="nothing was built")
     sources = [module.with_suffix(suffix) for suffix in SUFFIXES]
@@ -44,7 +45,7 @@ def source_of(module: Path) -> Path:
 
 
 def build_command(source: Path, module: Path) -> list[str]:
-    """The command that builds a module. Raises WrongUsage if no compiler is installed."""
+    """Return the command that builds a module. Raises WrongUsage if no compiler is installed."""
     if source.suffix == ".ts":
         compiler = _from_npm("asc", source.parent, "AssemblyScript", "npm install assemblyscript")
         options = ["-O", "--runtime", "stub", "--use", "abort=", "--initialMemory", str(MEMORY_BYTES >> 16)]
@@ -55,7 +56,7 @@ def build_command(source: Path, module: Path) -> list[str]:
         compile = [compiler, *options, "--js", str(source), "-o", str(module)]
         merge, optimise = (_program_of_npm(program, source.parent) for program in ("wasm-merge", "wasm-opt"))
         if merge is None or optimise is None:
-            return compile  # a component: it works too, but each call takes longer
+            return compile  # produces a component, which works but makes each call slower
         return [sys.executable, "-P", "-m", f"{PACKAGE}.projects.javascript_module", merge, optimise, *compile]
     if source.suffix == ".py":
         options = ["--wit-path", str(_WIT), "--world", "document", "componentize", "--stub-wasi"]
@@ -69,10 +70,10 @@ def build_command(source: Path, module: Path) -> list[str]:
 
 
 def esbuild_package(folder: Path) -> Path:
-    """The folder of the package that builds TypeScript. Raises WrongUsage if it is not installed."""
+    """Return the directory of the esbuild package. Raises WrongUsage if it is not installed."""
     install = "npm install esbuild"
     package = Path(_from_npm("esbuild", folder, "TypeScript", install)).resolve().parent.parent
-    if not (package / "package.json").is_file():  # the program alone, as systems have it
+    if not (package / "package.json").is_file():  # system packages install only the executable
         raise _missing("TypeScript", install)
     return package
 
@@ -83,13 +84,14 @@ def _c_compiler() -> list[str]:
     if shutil.which("zig"):
         return ["zig", "cc", "-target", "wasm32-freestanding"]
     if shutil.which("clang") and shutil.which("wasm-ld"):
-        # Without -fno-builtin, it calls memcpy of a C library, which is not there. A stack that overflows must hit nothing.
+        # Without -fno-builtin, clang emits calls to memcpy, but there is no C library. --stack-first makes a stack overflow
+        # trap instead of corrupting data.
         return ["clang", "--target=wasm32", "-fno-builtin", "-Wl,--stack-first"]
     raise _missing("C", "pip install ziglang, or install clang and lld")
 
 
 def _from_npm(program: str, folder: Path, language: str, install: str) -> str:
-    """Raises WrongUsage if the program is not installed."""
+    """Locate an npm executable. Raises WrongUsage if it is not installed."""
     found = _program_of_npm(program, folder)
     if found is None:
         raise _missing(language, install)
@@ -97,14 +99,14 @@ def _from_npm(program: str, folder: Path, language: str, install: str) -> str:
 
 
 def _program_of_npm(program: str, folder: Path) -> str | None:
-    """A program of a package that is installed in the source's folder, in the current one, above these, or for the machine."""
+    """Find an npm executable in the source directory, the current directory, their ancestors, or on PATH."""
     folders = [each for start in (folder.resolve(), Path.cwd()) for each in (start, *start.parents)]
     places = [each / "node_modules" / ".bin" / program for each in folders]
     return next((str(place) for place in places if place.is_file()), None) or shutil.which(program)
 
 
 def _componentize_py() -> str:
-    """The program of this Python's environment, which need not be activated, or another one."""
+    """Find componentize-py in this Python environment, which need not be activated, or on PATH."""
     places = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
     found = shutil.which("componentize-py", path=places)
     if found is None:
@@ -116,7 +118,7 @@ def _rust() -> list[str]:
     if shutil.which("rustc"):
         asked = ["rustc", "--print=target-libdir", f"--target={_RUST_TARGET}"]
         library = subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip()
-        if library and Path(library).is_dir():  # it is named also where it is not installed
+        if library and Path(library).is_dir():  # rustc prints the path even if the target is not installed
             return ["rustc", "--edition=2021", f"--target={_RUST_TARGET}", "--crate-type=cdylib"]
     raise _missing("Rust", f"install Rust with rustup, then: rustup target add {_RUST_TARGET}")
 

@@ -1,7 +1,7 @@
-"""Where this Moot was installed from, as a requirement that installs it again.
+"""Builds the requirement that reinstalls Moot from the same source as this installation.
 
-PyPI has no package of this project, so the name alone is enough only for an index of one's own. Installers write where anything
-else came from into `direct_url.json` (PEP 610).
+Moot is not on PyPI, so the bare name works only with a private index. For any other source, installers record the origin in
+`direct_url.json` (PEP 610).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ NAME: Final = "moot"
 
 
 def requirement(extra: str = "") -> str:
-    """The requirement for a `pyproject.toml`: that of `pip freeze`, but for the hash of an archive."""
+    """Return the requirement for a `pyproject.toml`, as `pip freeze` prints it but without an archive hash."""
     named = f"{NAME}[{extra}]" if extra else NAME
     try:
         written = distribution(NAME).read_text("direct_url.json")

@@ -1,15 +1,15 @@
-"""Builds JavaScript as one core module.
+"""Compiles JavaScript to a single core WebAssembly module.
 
     python -m cluster.projects.javascript_module WASM-MERGE WASM-OPT COMPILER... -o MODULE
 
-componentize-qjs makes a component, whose instances cannot be kept for the next call. This takes out its core modules, and
-programs of binaryen join them:
+componentize-qjs produces a component, whose instances cannot be reused across calls. This program extracts the component's core
+modules and merges them with binaryen:
 
-memory   has the state of the interpreter after it has read the program
+memory   the interpreter's state after it has loaded the program
 runtime  the interpreter
-world    the function that documents call, as moot.wit says
+world    the function that documents call, as declared in moot.wit
 
-Everything else of a component asks the machine for something. Here that ends the call, as it does in the component.
+The rest of the component makes system calls. These are replaced by stubs that trap, as they do in the component.
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ from cluster.wasm.binary import (
 from cluster.wasm.settings import wasmtime
 
 ROLES: Final = {"memory": "__indirect_function_table", "runtime": "wit_dylib_initialize", "world": "handle"}
-"""An export that only the module of this role has."""
+"""The export that identifies the module of each role."""
 FEATURES: Final = (
     *("bulk-memory", "bulk-memory-opt", "mutable-globals", "nontrapping-float-to-int", "sign-ext", "reference-types"),
     *("multivalue", "tail-call", "extended-const", "gc", "multimemory"),
 )
-"""The last three only while binaryen joins them: nothing needs them afterwards."""
+"""The last three features are needed only while binaryen merges the modules."""
 PASSES: Final = ("--simplify-globals", "--remove-unused-module-elements")
 EXPORTED: Final = ("memory", "cabi_realloc", "handle")
 OURS: Final = "moot:"
-"""Begins the names of what the host gives. Other imports are those of WASI."""
+"""The prefix of the imports that the host provides. All other imports are WASI."""
 _FUNCTION, _TABLE, _, _GLOBAL = range(4)
-"""Kinds of imports."""
+"""Import kinds in the binary format."""
 
 
 def main() -> int:
@@ -62,18 +62,18 @@ def main() -> int:
         with tempfile.TemporaryDirectory() as temporary:
             built = joined(parts_of(module.read_bytes()), Path(temporary), merge, optimise, EXPORTED)
     except NotJoined as error:
-        print(f"calls will take longer, because the module is still a component: {error}", file=sys.stderr)
+        print(f"the module is still a component, so calls will be slower: {error}", file=sys.stderr)
         return 0
     module.write_bytes(built)
     return 0
 
 
 class NotJoined(Exception):
-    """Another release of one of the programs makes or takes something else."""
+    """A component could not be merged into one core module, typically because a build tool has an incompatible version."""
 
 
 def parts_of(component: bytes) -> dict[str, bytes]:
-    """The modules of a component by their role. Raises NotJoined."""
+    """Return the core modules of a component by role. Raises NotJoined."""
     found = {}
     for module in _core_modules(component):
         exports = _exports(module)
@@ -92,7 +92,7 @@ def _core_modules(component: bytes) -> Iterator[bytes]:
 
 
 def joined(parts: dict[str, bytes], folder: Path, merge: str, optimise: str, exported: tuple[str, ...]) -> bytes:
-    """One module of the parts of a component, which exports these names. Raises NotJoined."""
+    """Merge the parts of a component into one module that exports only `exported`. Raises NotJoined."""
     stubs: dict[str, str] = {}
     (folder / "memory").write_bytes(_without_customs(parts["memory"]))
     for role in ("runtime", "world"):
@@ -108,15 +108,16 @@ def joined(parts: dict[str, bytes], folder: Path, merge: str, optimise: str, exp
 
 
 def _run(*command: str) -> None:
-    """Binaryen tells of errors by printing the whole module."""
+    """Run a binaryen tool. Only the end of its error output is kept, because it prints the whole module on failure."""
     ended = subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=False)
     if ended.returncode:
         raise NotJoined(f"{command[0]}: {ended.stderr[-200:].decode(errors='replace').strip()}")
 
 
 def _linked(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
-    """A module whose imports name the part that has them. stubs: gets a function for each that none has."""
-    heads = core_module(each for each in sections(parts[role]) if each[0] in (TYPES, IMPORTS))  # code takes seconds to compile
+    """Rewrite a module's imports to name the part that provides each. Unresolved functions get a stub in `stubs`."""
+    # compiling the code section would take seconds
+    heads = core_module(each for each in sections(parts[role]) if each[0] in (TYPES, IMPORTS))
     types = {(each.module, each.name): each.type for each in wasmtime.Module(wasmtime.Engine(), heads).imports}
     bases = [name.partition(":")[0] for name in _exports(parts["memory"]) if name.endswith(":memory_base")]
     own = next(name for name in bases if name.startswith("wit-dylib") is (role == "world"))
@@ -141,7 +142,7 @@ def _linked(role: str, parts: dict[str, bytes], stubs: dict[str, str]) -> bytes:
 
 
 def _imports(section: bytes) -> Iterator[tuple[str, str, int, bytes]]:
-    """Module, name, kind, and the kind with its type as they stand."""
+    """Yield each import's module, name, kind, and the raw bytes of its kind and type."""
     count, at = number(section, 0)
     for _ in range(count):
         module, at = text(section, at)
@@ -161,7 +162,7 @@ def _imports(section: bytes) -> Iterator[tuple[str, str, int, bytes]]:
 
 
 def _exports(module: bytes) -> dict[str, bytes]:
-    """What a module exports: the kind and index by name."""
+    """Return the encoded kind and index of each export, by name."""
     section = dict(sections(module)).get(EXPORTS, b"\0")
     count, at = number(section, 0)
     found = {}
@@ -173,14 +174,14 @@ def _exports(module: bytes) -> dict[str, bytes]:
 
 
 def _closed(module: bytes, exported: tuple[str, ...]) -> bytes:
-    """The module with only these exports."""
+    """Return the module with only the given exports."""
     exports = _exports(module)
     kept = written(len(exported)) + b"".join(sized(name.encode()) + exports[name] for name in exported)
     return core_module((kind, kept if kind == EXPORTS else content) for kind, content in sections(module))
 
 
 def _without_customs(module: bytes) -> bytes:
-    """They say how the module is to be linked, which is done."""
+    """Remove custom sections. They describe how to link the module, which is already done."""
     return core_module((kind, content) for kind, content in sections(module) if kind != CUSTOM)
 
 

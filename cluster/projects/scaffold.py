@@ -12,15 +12,15 @@ from cluster.projects.installed_from import requirement
 
 TEMPLATES: Final = "cluster.projects.templates"
 TEXT: Final = ".txt"
-"""Ends the names of templates in Python, because they are no modules of this package."""
+"""The suffix of Python templates, which keeps them from being modules of this package."""
 REQUIREMENT: Final = b"REQUIREMENT"
-"""Stands for Moot in the dependencies of a template."""
+"""The placeholder for Moot in a template's dependencies."""
 
 UNBUILT: Final = b"<!doctype html>\n<p>This page is not built yet: npm run build</p>\n"
 
 
 class Template(StrEnum):
-    """The document types that a project can begin with."""
+    """The document types that a new project can start from."""
 
     COUNTER = "counter"
     CHAT = "chat"
@@ -29,12 +29,12 @@ class Template(StrEnum):
 
     @property
     def document(self) -> str:
-        """The template of its code."""
+        """The template file of the document's code."""
         return "web/document.txt" if self is Template.WEB else f"{self}.txt"
 
 
 class Language(StrEnum):
-    """What handlers are written in. All but the first two are compiled to WebAssembly."""
+    """The languages in which a new project's handlers can be written. All but the first two use a WebAssembly guest library."""
 
     PYTHON = "python"
     TYPESCRIPT = "typescript"
@@ -46,11 +46,11 @@ class Language(StrEnum):
 
 
 class Guest(NamedTuple):
-    """The files of a language that is compiled.
+    """The project files and setup for a language that compiles to WebAssembly.
 
-    library: in cluster/wasm, copied beside the source.
-    install: what brings its compiler, if that must run first. Other languages come with the module of the counter; one with an
-    interpreter in it is too large for that.
+    library: the guest library in cluster/wasm, which is copied next to the source.
+    install: the command that installs the compiler, if a build is required first. Other languages ship with a prebuilt counter
+    module, but a module that embeds an interpreter is too large for that.
     """
 
     suffix: str
@@ -59,7 +59,7 @@ class Guest(NamedTuple):
 
     @property
     def first_steps(self) -> list[str]:
-        """What must be done before the tests can run."""
+        """The commands to run before the tests can pass."""
         return [self.install, "moot wasm build"] if self.install else []
 
 
@@ -73,7 +73,7 @@ GUESTS: Final = {
 
 
 def project_files(name: str, template: Template) -> dict[str, bytes]:
-    """Path in the new directory -> content, for all files of a project in Python. The first one is the document type."""
+    """Return the files of a Python project, by relative path. The first one is the document type."""
     if template is Template.WEB:
         return _page_files(name)
     return {
@@ -85,7 +85,7 @@ def project_files(name: str, template: Template) -> dict[str, bytes]:
 
 
 def _page_files(name: str) -> dict[str, bytes]:
-    """`project_files` of a document with a page that Vite builds. The document is a package, because that has `static/`."""
+    """Return the files of a project with a Vite page. The document is a package so that it can contain `static/`."""
     project = _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode())
     return {
         f"{name}/__init__.py": _written(name, Template.WEB.document),
@@ -101,7 +101,7 @@ def _page_files(name: str) -> dict[str, bytes]:
 
 
 def typescript_files(name: str) -> dict[str, bytes]:
-    """`project_files` of a counter in TypeScript with a page, and the library of this release."""
+    """Return the files of a TypeScript counter project, including a page and this release's client library."""
     plain = ("package.json", "tsconfig.json", "static/index.html", "static/page.ts", "static/tsconfig.json")
     return {
         f"{name}.ts": _written(name, "typescript/document.ts"),
@@ -117,8 +117,9 @@ def _client_files() -> dict[str, bytes]:
 
 
 def guest_files(name: str, lang: Language) -> dict[str, bytes]:
-    """`project_files` of a counter in a language that is compiled. Most come with their module, and so run without a compiler.
-    The test is that of the counter in Python.
+    """Return the files of a counter project in a compiled language. Most include a prebuilt module and need no compiler.
+
+    The test is the same as for the Python counter.
     """
     guest = GUESTS[lang]
     source = f"{name}{guest.suffix}"
@@ -137,15 +138,15 @@ def guest_files(name: str, lang: Language) -> dict[str, bytes]:
 
 
 def _written(name: str, file: str) -> bytes:
-    """A file of templates/, with the chosen name."""
+    """Return a template file with the project name substituted."""
     return template_text(file).replace("template", name).replace("Template", class_of(name)).encode()
 
 
 def template_text(file: str) -> str:
-    """A file of templates/, with its placeholders."""
+    """Return a template file with its placeholders intact."""
     return resources.files(TEMPLATES).joinpath(file).read_text()
 
 
 def class_of(name: str) -> str:
-    """The name of the document class in a project with this name."""
+    """Return the name of the document class for a project name."""
     return "".join(part.capitalize() for part in name.split("_") if part)

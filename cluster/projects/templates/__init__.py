@@ -1,7 +1,6 @@
-"""What `moot new` writes: for each template a document type and its test.
+"""The templates of `moot new`: a document type and its test for each.
 
-wasm/ has the counter for languages that are compiled, and its modules where they are small. After a change of a source or of a
-guest library build them again: `python -m tests.documents.wasm.example`. web/ has a document with a page.
-
-`Template` and `template` stand for the chosen name.
+wasm/ has the counter in each compiled language, with prebuilt modules where they are small. After changing a source or a guest
+library, rebuild them with `python -m tests.documents.wasm.example`. web/ has a document with a page. `Template` and `template`
+are placeholders for the project name.
 """
