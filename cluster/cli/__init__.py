@@ -1,36 +1,36 @@
-"""The command line `moot`.
+"""The `moot` command-line interface.
 
 Start with app.py, which names the module of each command. A command `moot GROUP NAME` is in GROUP.py or, if the group has many,
 in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
-    app.py                 the command `moot`, and the list of all its groups and commands
-    lazy.py                groups that import a command's module when the command is named
-    lengths.py             lengths of time, such as 30m
-    standard_streams.py    text that a terminal cannot show, and closed files
+    app.py                 the entry point, and the list of all groups and commands
+    lazy.py                groups that import a command's module on first use
+    lengths.py             durations, such as 30m
+    standard_streams.py    handles closed standard streams and unencodable text
     output.py              text for people, JSON for programs, failures and their next steps
     tables.py              tables of any length
-    target_cluster.py      which cluster a command talks to, and how it proves who acts
-    reach.py               `Cluster`, by which a command calls that cluster
-    target_options.py      the options that name a cluster, which all commands share
+    target_cluster.py      resolves a command's cluster and credentials
+    reach.py               `Cluster`, through which a command calls that cluster
+    target_options.py      the shared options that select a cluster
 
     demo.py play.py        `moot demo`, `moot play`
     new.py dev.py          `moot new`, `moot dev`
-    dev_supervisor.py      restarts the server of `moot dev` if it was stuck
+    dev_supervisor.py      restarts the server of `moot dev` when it gets stuck
     testkit.py             `moot testkit`
     worker.py              `moot worker`
-    worker_processes.py    its processes
-    project_workers.py     runs it for `moot up`
-    module_builder.py      builds a document in WebAssembly for `moot dev`
+    worker_processes.py    supervises the worker processes
+    project_workers.py     runs workers for `moot up`
+    module_builder.py      rebuilds compiled documents for `moot dev`
     wasm.py                `moot wasm build`, `check`
     local_commands.py      `moot up`, `down`, `kill`, `pause`, `restart`
-    local_supervisor.py    restarts nodes of `moot up` that were stuck
+    local_supervisor.py    restarts stuck nodes of `moot up`
     local_dashboard.py     the dashboard of `moot up`
     launcher.py            the process from which the nodes of a local cluster are forked
 
     status.py              `moot status`, `nodes`, `where`
     top.py                 `moot top`
     support.py             `moot support bundle`
-    overview.py            how `moot status` shows what `cluster.overview` has found
+    overview.py            renders the output of `moot status`
     dashboard.py           `moot dashboard`
     nodes_why.py           `moot nodes --why`
 
@@ -46,8 +46,8 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     node_drain.py          `moot node drain`, `decommission`
     node_maintenance.py    `moot node maintenance`
     backup.py              `moot backup`
-    backup_plan.py         how it shows the plan of a restore
-    archive_place.py       the archive that a command reads, and the options that say how
+    backup_plan.py         renders the plan of a restore
+    archive_place.py       the archive store that a command reads, and its options
     config.py              `moot config show`, and the settings of a node as flags
 
     secrets.py             `moot secrets`

@@ -113,7 +113,7 @@ def list_(cluster: Cluster) -> None:
     else:
         shown = table("authority", "=since", "added by", "token issuer", "for", "spaces")
         for each in answer.authorities:
-            signed = each.issuer or ("nobody" if each.anonymous else "the cluster")
+            signed = each.issuer or ("none" if each.anonymous else "the cluster")
             spaces = ", ".join(each.spaces) or ("none" if each.anonymous else "all")
             shown.add(each.name, moment(each.since_ms), each.by, signed, each.audience, spaces)
         out.print(shown)

@@ -315,7 +315,7 @@ def _how_caught(one: Caught) -> str:
 def _show_mutants(found: list[Caught], seconds: float) -> None:
     from chaos.mutants.hunt import MUTANTS
 
-    shown = table("planted bug", "caught by", ">seeds", ">seconds", "story")
+    shown = table("mutant", "caught by", ">seeds", ">seconds", "story")
     for one in found:
         by = styled(one.checker, "green") if one.caught else styled("missed", "red")
         shown.add(one.name, by, one.seeds, f"{one.seconds:.1f}", one.story)
@@ -323,7 +323,7 @@ def _show_mutants(found: list[Caught], seconds: float) -> None:
     caught = [one for one in found if one.caught]
     counts = sorted(one.seeds for one in caught)
     style = "green" if len(caught) == len(found) else "red"
-    say(styled(f"\n{len(caught)} of {counted(len(found), 'planted bug')}", f"bold {style}") + f" caught in {seconds:.0f} s")
+    say(styled(f"\n{len(caught)} of {counted(len(found), 'mutant')}", f"bold {style}") + f" caught in {seconds:.0f} s")
     if counts:
         slowest = max(caught, key=lambda one: one.seeds)
         say(f"seeds needed: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")

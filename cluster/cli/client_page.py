@@ -31,10 +31,10 @@ _SAME: Final = re.compile(r"See (\w+)\.(\w+)\.")
 _HEAD: Final = """\
 # Python client
 
-Everything that `moot.client` exports. [Clients](clients.md) shows how to use it.
+This page describes everything that `moot.client` exports. [Clients](clients.md) shows how to use it.
 
-A call returns, or raises an [error](../errors.md) of `moot.errors`, which says whether state was changed. The client repeats
-an operation only where that is safe, and a message never runs twice.
+A failed call raises an [error](../errors.md) from `moot.errors`, which reports whether state was changed. The client retries an
+operation only when that is safe, so a message is never executed twice.
 """
 
 

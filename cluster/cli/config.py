@@ -94,7 +94,7 @@ def show(
             row["source"] = origins.get(setting.name, "not set")
         rows.append(row)
     if_json({"settings": rows})
-    columns = ("setting", "value", "unit", *(("source",) if sources else ()), "legal")
+    columns = ("setting", "value", "unit", *(("source",) if sources else ()), "allowed")
     shown = table(*columns)
     for row in rows:
         value = row["value"]

@@ -188,10 +188,10 @@ class Picture:
 def _report(values: dict[str, Any]) -> None:
     after = values["after_restart"]
     out.print()
-    shown = table("", "on every node", "after killing all nodes at once")
+    shown = table("", "on every node", "after killing all nodes")
     for name, text in (
         ("lost", "messages lost"),
-        ("duplicated", "messages doubled"),
+        ("duplicated", "messages duplicated"),
         ("in_order", "every message in its place"),
         ("text_matches", "text as typed"),
         ("hashes_equal", "records equal, byte for byte"),

@@ -125,7 +125,7 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
         print_line({"url": url})
     told(node.code())
     say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
-    say("it shows the document `main`; for another one, add &key=NAME", "dim")
+    say("it shows the document `main`; to select another, add &key=NAME", "dim")
     for page in node.pages():
         say(f"your own page is at {site}{page}?as=alice")
 

@@ -39,7 +39,7 @@ def answer(
         given = json.loads(value)
     except ValueError as error:
         raise WrongUsage(
-            f"the answer is not JSON: {error}", state="nothing was sent", next_step="""a text has quotes: '"yes"'"""
+            f"the answer is not JSON: {error}", state="nothing was sent", next_step="""quote a JSON string: '"yes"'"""
         ) from None
     asked = cluster.call(lambda client: _answered(client, target, given), who)
     if_json({"document": str(target), "ask": asked.id, "request": asked.request})

@@ -70,7 +70,7 @@ def inspect(cluster: Cluster, document: Address) -> Exit:
         by_position.setdefault(row["position"], set()).add(row["record_hash"])
     equal = all(len(hashes) == 1 for hashes in by_position.values())
     if_json({"document": str(target), "equal": equal, "replicas": rows, "errors": errors})
-    shown = table("node", ">position", "record", "chain", ">state bytes", ">sessions", "code", "")
+    shown = table("node", ">position", "checkpoint", "chain", ">state bytes", ">sessions", "code", "")
     for row in rows:
         notes = ", ".join(name for name in ("deleted", "frozen", "unsaved") if row[name])
         shown.add(*_replica_cells(row), notes)

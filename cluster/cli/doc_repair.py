@@ -78,7 +78,7 @@ def repair(
         raise WrongUsage(what, state="nothing was sent", next_step="pass only one of them")
     operations = _operations(patch or "[]")
     if not reason.strip():
-        raise WrongUsage("a repair needs a reason", state="nothing was sent", next_step="--reason TEXT")
+        raise WrongUsage("a repair requires a reason", state="nothing was sent", next_step="--reason TEXT")
     expected = position_of(expect) if expect else None
     if dry_run and not (like or back_to):
         wanted = [expected.epoch, expected.index] if expected is not None else None

@@ -155,7 +155,7 @@ def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False) -> No
     If the disk was only full or slow, the node restarts instead, unless it was asked to stop.
     """
     error = ended.exception()
-    assert error is not None, "the node ended by itself"
+    assert error is not None, "the node stopped without being signaled"
     if _is_full(error) or isinstance(error, Overloaded):
         if told:
             logging.shutdown()

@@ -88,28 +88,28 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
 _HEAD: Final = f"""\
 # Settings
 
-Settings of a node come from the file that `--config` names, `moot.toml`. Environment variables override it, and flags override
-both:
+A node reads its settings from the `moot.toml` file given by `--config`. Environment variables override the file, and flags
+override both:
 
-| in `moot.toml` | variable | flag of `moot node start` |
+| In `moot.toml` | Environment variable | Flag of `moot node start` |
 |---|---|---|
 | `client_port = 7500` | `MOOT_CLIENT_PORT=7500` | `--client-port 7500` |
 | `cache_bytes_max = "1 GiB"` | `MOOT_CACHE_BYTES_MAX=1GiB` | `--cache-bytes-max 1GiB` |
 | `join = ["10.0.0.1:7401", "10.0.0.2:7401"]` | `MOOT_JOIN=10.0.0.1:7401,10.0.0.2:7401` | `--join 10.0.0.1:7401,10.0.0.2:7401` |
-| `[labels]`, and below it `zone = "rack-1"` | `MOOT_LABELS=zone=rack-1` | `--labels zone=rack-1` |
+| `zone = "rack-1"` under `[labels]` | `MOOT_LABELS=zone=rack-1` | `--labels zone=rack-1` |
 
-`moot config show --sources` prints the values that a node would start with, and where each comes from. Unknown names in the
-file are refused.
+`moot config show --sources` prints the values that a node would start with, and the source of each. Unknown settings in the
+file are rejected.
 
-No setting changes while a node runs. The column "change" says when a new value counts:
+Settings cannot be changed while a node is running. The "Change" column shows when a new value takes effect:
 
-| change | a new value counts |
+| Change | When a new value takes effect |
 |---|---|
-| {RESTART} | From the next start of the node: [restart them one by one](operations.md#restart-all-nodes). |
-| {NEW_NODE} | Only for a node whose `data_dir` is empty. |
-| {NEW_CLUSTER} | Only for the first start of a cluster. |
+| {RESTART} | On the node's next start. Use a [rolling restart](operations.md#restart-all-nodes). |
+| {NEW_NODE} | Only on a node whose `data_dir` is empty. |
+| {NEW_CLUSTER} | Only when a cluster is bootstrapped. |
 
-Limits of documents belong to [their space](limits.md#set-limits-for-one-space), as `moot space settings SPACE` shows them.
+Document limits are [configured per space](limits.md#set-limits-for-one-space). `moot space settings SPACE` shows them.
 """
 VARIABLES: Final[dict[str, dict[str, str]]] = {
     "Cluster selection": {

@@ -150,7 +150,7 @@ def _print_configuration(row: dict[str, Any]) -> None:
     owns = f", owns {row['hash_begin']:08x}-{row['hash_end'] - 1:08x}" if row["hash_end"] else ""
     log = f"log to {row['last_index']}, committed to {row['commit_index']}"
     say(Text.assemble(f"shard {row['shard']}{owns}, ", leader), hint=f"{log}\n")
-    shown = table("node", "state", "role", ">replica", ">match index", ">lacks")
+    shown = table("node", "state", "role", ">replica", ">match index", ">lag")
     for member in row["members"]:
         role = member["role"] + (", outgoing" if member["outgoing"] else "")
         name = styled(member["node_id"] or "?", "bold")
@@ -207,7 +207,7 @@ def transfer(
     done = run(_transfer(addresses, shard, successor, timeout))
     if_json({"shard": shard, **row_of(done)})
     if not done.done:
-        say(f"shard {shard} was not transferred to {done.to_node}: {done.leader or 'nobody'} leads it; no data is lost")
+        say(f"shard {shard} was not transferred to {done.to_node}: {done.leader or 'no node'} leads it; no data is lost")
     elif done.from_node == done.to_node:
         say(f"{done.to_node} already leads shard {shard}")
     else:
@@ -247,7 +247,7 @@ def isolate(
     Exit codes: 0 isolated. 3 no node is reachable, or there is no quorum. 4 rejected. 5 outcome unknown: check `moot shards
     list --halted`.
 
-    Example: moot shards isolate 3 1042 0 --reason "regular expression runs for ever"
+    Example: moot shards isolate 3 1042 0 --reason "regular expression never terminates"
     """
     done = run(isolation.isolate(cluster.places, shard, index, offset, reason, unsafe=unsafe))
     place = {"shard": shard, "raft_index": index, "offset": offset, "document": done.document}

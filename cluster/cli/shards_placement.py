@@ -85,7 +85,7 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
             what = "every replica is" if shard is None else f"every replica of shard {shard} is"
             say(f"{what} where it should be", hint=f"{row['controller']} decides")
     else:
-        shown = table(">shard", "", "why", ">for", ">lacks")
+        shown = table(">shard", "", "why", ">for", ">lag")
         for each in row["shards"]:
             since = None if each["moving_ms"] is None else duration(each["moving_ms"])
             shown.add(each["shard"], state(each["state"]), each["why"], since, each["lag_entries"])
@@ -131,7 +131,7 @@ def _set(shard: int | None, frozen: bool, cluster: Cluster) -> None:
     answer = cluster.ask("FreezePlacement", frozen=frozen, **fields)
     if_json(row_of(answer))
     what = "every shard" if shard is None else f"shard {shard}"
-    say(f"{what} {'stands still' if frozen else 'may move by itself'}{'' if answer.changed else ', as before'}")
+    say(f"{what} {'is frozen' if frozen else 'can move automatically'}{'' if answer.changed else ', as before'}")
     if not frozen and (answer.frozen or answer.frozen_shards):
         rest = "everything" if answer.frozen else numbers(answer.frozen_shards)
         say(f"still frozen: {rest}", "yellow")

@@ -50,7 +50,7 @@ def settings(
         return
     values = {each.name: json.loads(each.value) if each.value else None for each in found.settings}
     if_json({"space": name, "changed": changed, "settings": values, "changes": rows_of(found.changes)})
-    shown = table("setting", "value", "legal", "for")
+    shown = table("setting", "value", "allowed", "description")
     for each in found.settings:
         value = _text(json.loads(each.value)) if each.value else f"{each.usual} (default)"
         shown.add(each.name, value, each.legal, each.about)

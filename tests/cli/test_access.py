@@ -115,7 +115,7 @@ async def test_a_token_may_be_for_some_spaces_only(node: ScriptedNode, tmp_path:
 async def test_revoking_says_where_the_user_may_get_new_tokens(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["RevokeTokens"] = [{"issuer": ""}, {"issuer": "https://login.example"}]
     revoke = ("token", "revoke", "alice@staff", "--reason", "left")
-    assert (await typed(node, tmp_path, *revoke)).out == "no token that alice@staff has now counts any more\n"
+    assert (await typed(node, tmp_path, *revoke)).out == "all existing tokens of alice@staff are revoked\n"
     assert "lock the account at https://login.example" in (await typed(node, tmp_path, *revoke)).out
     assert node.asked("RevokeTokens")[0] == {"principal": "alice@staff", "reason": "left"}
 
@@ -142,7 +142,7 @@ async def test_roles_are_written_as_they_are_listed(node: ScriptedNode, tmp_path
     for role in ("operator", "owner:chat", "delegate:acme"):
         assert (await typed(node, tmp_path, "access", "grant", "[red]owen@staff", role, "--reason", "r")).code == Exit.DONE
     revoked = await typed(node, tmp_path, "access", "revoke", "[red]owen@staff", "owner:chat")
-    assert revoked.out == "[red]owen@staff does not have the role any more: owner:chat\n"
+    assert revoked.out == "[red]owen@staff no longer has the role owner:chat\n"
     usual = {"principal": "[red]owen@staff", "reason": "r", "space": None, "authority": ""}
     assert node.asked("GrantRole") == [
         usual | {"role": "ROLE_OPERATOR"},
@@ -176,7 +176,7 @@ async def test_lists_for_people_and_programs(node: ScriptedNode, tmp_path: Path)
     assert changes == LISTED["changes"]
     node.answers["ListAccess"] = [{}]
     assert "moot authority add" in (await typed(node, tmp_path, "access", "list")).out
-    assert (await typed(node, tmp_path, "access", "changes")).out == "nothing was changed yet\n"
+    assert (await typed(node, tmp_path, "access", "changes")).out == "no access changes are recorded\n"
 
 
 async def test_an_invitation_is_the_whole_command_for_the_new_node(node: ScriptedNode, tmp_path: Path) -> None:

@@ -136,7 +136,7 @@ def test_a_restore_gives_up_a_damaged_end_of_the_log_only_if_it_is_told_to(archi
     for path in (archive / CLUSTER / "log").glob("*/*"):
         if path == max(path.parent.glob(path.name.partition("-")[0] + "-*")):
             path.write_bytes(path.read_bytes()[:-5])
-    assert (moot("list", archive).exit_code, "a restore is refused" in moot("verify", archive).output) == (1, True)
+    assert (moot("list", archive).exit_code, "cannot be restored" in moot("verify", archive).output) == (1, True)
     refused = moot("restore", archive, tmp_path / "n1")
     assert (refused.exit_code, "--skip-unreadable" in refused.output, (tmp_path / "n1").exists()) == (6, True, False)
     planned = moot("restore", archive, tmp_path / "n1", "--skip-unreadable", "--dry-run")
@@ -167,8 +167,8 @@ def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("at", "told"),
     [
-        ("yesterday", "is no time"),
-        ("2999-01-01", "is still to come"),
+        ("yesterday", "not a valid time"),
+        ("2999-01-01", "in the future"),
         ("2001-01-01 10:00+02:00", "reaches back to 2023-11-14 22:14 UTC"),
     ],
 )
@@ -257,6 +257,6 @@ def test_an_encrypted_archive_is_restored_with_its_key_file_alone(written: Path,
 async def test_alarms_are_released_at_a_rate(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["ReleaseAlarms"] = [{}, InvalidRequest("nothing is held")]
     released = await typed(node, tmp_path, "backup", "release", "--per-second", "20")
-    assert (released.code, "20 a second" in released.out) == (0, True)
+    assert (released.code, "20 per second" in released.out) == (0, True)
     assert node.asked("ReleaseAlarms") == [{"per_second": 20}]
     assert (await typed(node, tmp_path, "backup", "release")).code == 4

@@ -58,7 +58,7 @@ async def test_a_context_is_saved_used_listed_and_removed(tmp_path: Path) -> Non
     async with cluster() as gateway:
         file = context_file(gateway, tmp_path)
         added = await typed(tmp_path, "context", "add", "prod", "--from", str(file))
-        assert (added.code, "delete it" in added.out) == (Exit.DONE, True)
+        assert (added.code, "no longer needed" in added.out) == (Exit.DONE, True)
         (saved,) = (tmp_path / ".config" / "moot" / "contexts").iterdir()
         assert (stat.S_IMODE(saved.stat().st_mode), stat.S_IMODE(saved.parent.stat().st_mode)) == (0o600, 0o700)
         assert (await typed(tmp_path, "nodes")).code == Exit.UNREACHABLE
@@ -154,4 +154,4 @@ async def test_the_token_says_who_acts(tmp_path: Path) -> None:
     async with cluster() as gateway:
         file = str(context_file(gateway, tmp_path))
         refused = await typed(tmp_path, "doc", "list", "text", "--context", file, "--as", "bob@acme", "--json")
-        assert (refused.code, "token says who" in refused.json["error"]["message"]) == (Exit.USAGE, True)
+        assert (refused.code, "token determines" in refused.json["error"]["message"]) == (Exit.USAGE, True)

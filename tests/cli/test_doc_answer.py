@@ -11,4 +11,4 @@ def test_an_answer_is_json(tmp_path: Path) -> None:
     refused = called("doc", "answer", "duel/first", "paper", "--as", "alice@local", cwd=tmp_path)
     assert refused.code == 2
     assert "the answer is not JSON" in refused.err
-    assert """a text has quotes: '"yes"'""" in refused.err
+    assert """quote a JSON string: '"yes"'""" in refused.err

@@ -43,7 +43,7 @@ async def test_a_divergence_that_several_nodes_report_is_listed_once(tmp_path: P
         assert (row["field"], row["right"], row["remedy"]) == ("board/3/owner", ["n1", "n3"], "healed")
         assert row["sides"][1] == {"chain": "02" * 8, "nodes": ["n2"]}
         shown = await typed(nodes[0], tmp_path, *LIST)
-        assert "board/a: n2 led and was in the minority" in shown.out
+        assert "board/a: the leader n2 was in the minority" in shown.out
         assert "board/a: it continues in epoch 2" in shown.out
 
 

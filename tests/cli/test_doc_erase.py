@@ -17,7 +17,7 @@ from tests.cli.scripted import ScriptedNode, typed
         ({}, "leave the disks by 1970-01-03\n"),
         (
             {"archive_clear_ms": 9 * DAY_MS},
-            "leave the disks by 1970-01-03, and the archive by 1970-01-10, later if it had rested there\n",
+            "leave the disks by 1970-01-03, and the archive by 1970-01-10, or later if the document was offloaded there\n",
         ),
         ({"archive_clear_ms": DAY_MS, "archive_keeps_versions": True}, "the bucket keeps deleted objects as old versions"),
         ({"archive_keeps": True}, "the archive keeps everything (archive_days = 0)"),

@@ -29,4 +29,4 @@ def test_events_are_shown_after_changes(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_a_change_that_the_viewer_may_not_see_is_a_position(capsys: pytest.CaptureFixture[str]) -> None:
     _show_change(Change(PLACE, {}, []), as_json=False)
-    assert capsys.readouterr().out.split() == ["1.7", "nothing", "that", "you", "may", "see"]
+    assert capsys.readouterr().out.split() == ["1.7", "no", "visible", "change"]

@@ -61,4 +61,4 @@ async def test_inspect_says_whom_it_could_not_ask_and_why(tmp_path: Path) -> Non
         assert (asked(inspected.json), sorted(errors), errors["n2"]) == (["n1"], ["n2", "n3"], "n2 is starting")
         assert "refused" in errors["n3"]
         text = await typed(nodes[0], tmp_path, "doc", "inspect", "chat/lobby")
-        assert "n2 could not be asked: n2 is starting" in text.out
+        assert "n2: n2 is starting" in text.out

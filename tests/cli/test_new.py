@@ -161,7 +161,7 @@ def test_what_is_there_already_is_not_changed(tmp_path: Path) -> None:
     for name in ("duel", "match"):
         refused = called("new", name, cwd=tmp_path)
         assert refused.code == 2
-        assert "exists already" in refused.err
+        assert "already exists" in refused.err
     assert {path.name for path in tmp_path.rglob("*")} == {"duel", "notes.txt", "match"}
 
 
@@ -173,7 +173,7 @@ def test_a_full_disk_leaves_nothing_in_the_way_of_the_next_try(tmp_path: Path, m
 
     (tmp_path / "duel" / ".git").mkdir(parents=True)
     monkeypatch.setattr(Path, "write_bytes", written)
-    assert "cannot make duel: No space left" in called("new", "duel", cwd=tmp_path).err
+    assert "cannot create duel: No space left" in called("new", "duel", cwd=tmp_path).err
     assert [each.name for each in (tmp_path / "duel").iterdir()] == [".git"]
 
 

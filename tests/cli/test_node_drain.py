@@ -54,7 +54,7 @@ async def test_a_refused_drain_names_the_reason_for_each_shard(node: ScriptedNod
         assert refused.json["blockers"] == [{"shard": 4, "lacks": "replicas", "why": "n1, n3 stay"}]
     told = await typed(node, tmp_path, "node", "decommission", "n2")
     assert "n1, n3 stay" in told.out
-    assert "n2 cannot leave: shard 4 would lack something" in told.err
+    assert "n2 cannot leave: blocked by shard 4" in told.err
 
 
 async def test_decommission_prints_the_remaining_shards_until_the_node_is_removed(node: ScriptedNode, tmp_path: Path) -> None:
@@ -67,7 +67,7 @@ async def test_decommission_prints_the_remaining_shards_until_the_node_is_remove
         "2 shards left on n2: 1, 2",
         "1 shard left on n2: 2",
     ]
-    assert "removed from the cluster for good" in done.out
+    assert "permanently removed" in done.out
 
 
 async def test_the_other_nodes_tell_that_the_one_that_was_asked_is_removed(tmp_path: Path) -> None:
@@ -81,7 +81,7 @@ async def test_the_other_nodes_tell_that_the_one_that_was_asked_is_removed(tmp_p
 async def test_dry_run_status_and_cancel_send_the_right_request(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["ChangeStanding"] = [answer("DECOMMISSIONING", (1,))]
     possible = await typed(node, tmp_path, "node", "decommission", "n2", "--dry-run")
-    assert (possible.code, "1 replica would go" in possible.out) == (Exit.DONE, True)
+    assert (possible.code, "1 replica would move" in possible.out) == (Exit.DONE, True)
     assert (await typed(node, tmp_path, "node", "decommission", "n2", "--status", "--json")).code == Exit.NO
     assert (await typed(node, tmp_path, "node", "decommission", "n2", "--cancel")).code == Exit.DONE
     asked = [(each["standing"].removeprefix("NODE_STANDING_"), each["dry_run"]) for each in node.asked("ChangeStanding")]

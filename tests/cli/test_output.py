@@ -168,7 +168,7 @@ asyncio.run(ends())
         [sys.executable, "-c", code], env=environment(), capture_output=True, text=True, timeout=60, check=False
     )
     assert ended.returncode == Exit.OPERATOR
-    for told in ("n1 cannot go on: division by zero", "ZeroDivisionError", "everything acknowledged is on the other nodes"):
+    for told in ("n1 cannot continue: division by zero", "ZeroDivisionError", "everything acknowledged is on the other nodes"):
         assert told in ended.stderr
 
 
@@ -230,8 +230,8 @@ async def test_a_change_without_an_answer_says_how_to_see_whether_it_happened(no
     deployed = await typed(node, tmp_path, "space", "deploy", "orders", "orders.py", "--json")
     granted = await typed(node, tmp_path, "access", "grant", "ann@acme", "operator", "--json")
     assert (deployed.code, granted.code) == (Exit.UNKNOWN, Exit.UNKNOWN)
-    assert deployed.json["error"]["next"] == "look before you repeat it: moot space show orders"
-    assert granted.json["error"]["next"] == "look before you repeat it: moot access list"
+    assert deployed.json["error"]["next"] == "check before you retry: moot space show orders"
+    assert granted.json["error"]["next"] == "check before you retry: moot access list"
 
 
 def test_commands_that_show_what_a_change_did_are_filled_with_its_parameters() -> None:

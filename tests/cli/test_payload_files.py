@@ -26,7 +26,7 @@ def test_files_are_sent_as_utf_8(tmp_path: Path, encoding: str) -> None:
     ("written", "next_step"),
     [
         ('{"text": "café"}'.encode("cp1252"), "save the file as UTF-8"),
-        ("{“text”: “tea”}".encode(), "write straight quotes"),
+        ("{“text”: “tea”}".encode(), "straight quotes"),
         (b"{text: tea}", "correct the file"),
     ],
 )

@@ -81,7 +81,7 @@ def test_a_node_is_named_by_its_data_as_in_other_commands(tmp_path: Path, comman
 
 def test_a_node_of_a_plain_cluster_has_none_and_neither_has_a_wrong_folder(tmp_path: Path) -> None:
     found = called("secrets", "status", "--data-dir", "n1", cwd=tmp_path)
-    assert (found.code, found.out) == (Exit.NO, "no secrets: n1 has no data of a node\n")
+    assert (found.code, found.out) == (Exit.NO, "no secrets: n1 is not a node's data directory\n")
     assert not (tmp_path / "n1").exists()
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / CLUSTER_FILE).touch()

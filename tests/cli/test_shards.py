@@ -171,7 +171,7 @@ async def test_a_refused_move_is_reported_at_once(node: ScriptedNode, tmp_path: 
     assert len(node.asked("MoveReplica")) == 1
     same = await typed(node, tmp_path, "shards", "move", "3", "--from", "n1", "--to", "n1")
     assert same.code == Exit.USAGE
-    assert "itself" in same.err
+    assert "same node" in same.err
 
 
 @pytest.mark.slow
@@ -201,7 +201,7 @@ async def test_show_explains_an_unfinished_move(tmp_path: Path) -> None:
         nodes[1].answers["GetShardConfiguration"] = [InvalidRequest("n2 has no replica of shard 3")]
         shown = await typed(nodes[1], tmp_path, "shards", "show", "3")
         assert shown.code == Exit.DONE, shown.err
-        assert "n4 learns and does not vote" in shown.out
+        assert "n4 is a learner" in shown.out
         row = (await typed(nodes[1], tmp_path, "shards", "show", "3", "--json")).json
         assert [(member["node_id"], member["lag_entries"]) for member in row["members"]] == [("n1", 0), ("n4", 30)]
         nodes[0].answers["GetShardConfiguration"] = [{**answer, "leader": ""}]
@@ -238,7 +238,7 @@ async def test_a_split_is_planned_at_a_hash_or_a_document_without_waiting(node: 
     node.answers["SplitShard"] = [division(divided=False, changed=True)]
     split = ("shards", "split", "3", "--no-wait")
     said = await typed(node, tmp_path, *split, "--at", "7fff0000")
-    assert (said.code, "is to be divided at 7fff0000; the new one is 5" in said.out) == (Exit.DONE, True)
+    assert (said.code, "will be split at 7fff0000; the new shard is 5" in said.out) == (Exit.DONE, True)
     await typed(node, tmp_path, *split, "--at-key", "chat/lobby")
     assert [each["at"] for each in node.asked("SplitShard")] == [0x7FFF0000, key_hash("chat", "lobby")]
     for wrong in (["--at", "lobby"], ["--at", "1ffffffff"], ["--at", "1", "--at-key", "chat/lobby"]):
@@ -268,7 +268,7 @@ async def test_the_hashes_of_shards_come_from_the_newest_map(tmp_path: Path) -> 
             {"shards": [shard(1, 0, 100, term=9, split=plan), shard(2, 100, 200, split=None)], "shard_map_version": 4}
         ]
         listed = await typed(nodes[0], tmp_path, "shards", "list")
-        assert "shard 1 is being divided at 00000032: shard 3 gets what is from there on" in listed.out
+        assert "shard 1 is being split at 00000032: shard 3 gets the upper range" in listed.out
         after = [shard(1, 0, 50), shard(2, 100, 200), shard(3, 50, 100)]
         nodes[1].answers["ListShards"] = [{"shards": after, "shard_map_version": 5}]
         rows = (await typed(nodes[0], tmp_path, "shards", "list", "--json")).json["shards"]

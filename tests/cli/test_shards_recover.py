@@ -70,5 +70,5 @@ async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agr
 
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
-    with pytest.raises(WrongUsage, match="this cluster has no archive there"):
+    with pytest.raises(WrongUsage, match="no archive of this cluster"):
         _archive_of(ArchivePlace(str(tmp_path), False, ""), lambda: None, "1" * 32)

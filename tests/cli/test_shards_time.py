@@ -19,7 +19,7 @@ async def test_every_node_gets_the_speed_and_those_without_it_are_named(tmp_path
             node.answers["SetDocumentSpeed"] = [{}]
         command = ("shards", "time", "--address", ",".join(node.address for node in nodes))
         shown = await asyncio.to_thread(called, *command, cwd=tmp_path)
-        assert (shown.code, "2.0 h ahead of the clocks, and right in 4.0 h" in shown.out) == (Exit.DONE, True)
+        assert (shown.code, "2.0 h ahead of the clocks, and will match them in 4.0 h" in shown.out) == (Exit.DONE, True)
         assert not nodes[0].asked("SetDocumentSpeed")
         done = await asyncio.to_thread(called, *command, "--speed", "50", "--json", cwd=tmp_path)
         assert (done.code, done.json["nodes_lacking"]) == (Exit.DONE, [])
@@ -32,4 +32,4 @@ async def test_every_node_gets_the_speed_and_those_without_it_are_named(tmp_path
 async def test_nothing_is_told_of_clocks_that_are_right(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["GetStatus"] = [{"node_id": "n1"}]
     shown = await asyncio.to_thread(called, "shards", "time", "--address", node.address, cwd=tmp_path)
-    assert (shown.code, "is that of the clocks" in shown.out) == (Exit.DONE, True)
+    assert (shown.code, "matches the clocks" in shown.out) == (Exit.DONE, True)

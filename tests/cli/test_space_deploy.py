@@ -80,7 +80,7 @@ def test_a_check_tells_apart_what_a_deployment_changes_and_what_it_does_not(caps
     found.note("1.3", "effect", "total", "4", "8")
     found.note("1.3", "state", "name", '"till"', '"TILL"')
     print_differences([found], {}, [])
-    changed, heading, unchanged = capsys.readouterr().out.partition("Deploying it changes none of this:\n")
+    changed, heading, unchanged = capsys.readouterr().out.partition("Deploying it does not change them:\n")
     assert "TILL" in changed
     assert heading
     assert unchanged.splitlines()[1].split() == ["till/one", "1.3", "effect", "total", "4", "8"]
@@ -201,8 +201,8 @@ async def test_a_check_names_links_and_messages_of_other_spaces_that_would_not_a
     ]
     shown = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--check")
     broken = (
-        "rooms: host has nothing of person.card with this code: person does not export card",
-        "rooms: person.hear may not take what is sent: person has no message hear",
+        "rooms: host gets no value from person.card with this code: person does not export card",
+        "rooms: person.hear may reject the message: person has no message hear",
     )
     assert all(line in shown.out for line in broken), shown.out
     node.answers["DeploySpace"] = [{"space": {"name": "person", "code_hash": b"1"}, "changed": True}]

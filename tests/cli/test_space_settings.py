@@ -38,7 +38,7 @@ async def test_operators_forbid_python_also_before_the_space_is_there(node: Scri
     node.answers["ConfigureSpace"] = [{"changed": True}]
     node.answers["GetSpaceSettings"] = [UnknownSpace("no space 'chat' is deployed")]
     done = await typed(node, tmp_path, *forbid)
-    assert (done.code, "from its first deployment on" in done.out) == (0, True)
+    assert (done.code, "is first deployed" in done.out) == (0, True)
     assert (await typed(node, tmp_path, *forbid, "--json")).json["changed"] is True
     assert (await typed(node, tmp_path, "space", "settings", "chat")).code == 4
     node.answers["GetSpaceSettings"] = [{"settings": [only]}]

@@ -77,7 +77,7 @@ def test_a_reader_that_has_seen_enough_is_no_failure(tmp_path: Path, more: list[
 def test_commands_run_with_assertions_and_docstrings(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "cluster", "down", "--help"]
     shown = subprocess.run(command, cwd=tmp_path, env=environment(PYTHONOPTIMIZE="2"), stdout=subprocess.PIPE, text=True)
-    assert "Stop all nodes of the cluster on this machine." in shown.stdout
+    assert "Stop all nodes of the local cluster." in shown.stdout
 
 
 HUNG_UP = """

@@ -211,7 +211,7 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
             ("note", "files of more than 256 KiB are still on their way to the archive"),
             ("note", "12 files of more than 256 KiB are still only in the archive"),
         ]
-        assert "archive incomplete, lacks the last 90.0 s" in (await typed(nodes, tmp_path)).out
+        assert "archive incomplete, lags by 90.0 s" in (await typed(nodes, tmp_path)).out
         said(nodes[1], "GetStatus")["archive"] = said(nodes[2], "GetStatus")["archive"] = {}
         (found,) = (await typed(nodes, tmp_path, "--json")).json["findings"]
         assert (found["severity"], found["text"][:12]) == ("note", "shards 1, 2:")
@@ -220,8 +220,8 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
 @pytest.mark.parametrize(
     ("told", "headline"),
     [
-        ({}, "archive lacks nothing"),
-        ({"keeps_versions": True, "lag_ms": 4_000}, "archive lacks the last 4.0 s"),
+        ({}, "archive up to date"),
+        ({"keeps_versions": True, "lag_ms": 4_000}, "archive lags by 4.0 s"),
         ({"archive_id": "ab"}, "archive incomplete"),
         ({"lacks_files": True}, "archive incomplete"),
         (None, "archive incomplete"),
@@ -234,7 +234,7 @@ async def test_the_headline_agrees_with_the_findings_about_the_archive(tmp_path:
         for node in nodes if told is not None else nodes[:1]:
             said(node, "GetStatus")["archive"] = told or {}
         assert headline in (await typed(nodes, tmp_path)).out
-        assert (await typed(nodes, tmp_path, "--json")).json["archive"]["complete"] is ("lacks" in headline)
+        assert (await typed(nodes, tmp_path, "--json")).json["archive"]["complete"] is ("incomplete" not in headline)
 
 
 async def test_a_zone_whose_loss_would_stop_shards_names_them(tmp_path: Path) -> None:

@@ -72,7 +72,7 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
         return all((disk / "store" / RESERVE_FILE).exists() for disk in disks)
 
     async def all_wait_for_room() -> bool:
-        return all("begins again when it has room" in live.local.log_path(node).read_text() for node in live.nodes)
+        return all("will restart when space is available" in live.local.log_path(node).read_text() for node in live.nodes)
 
     async def check_total(total: int) -> None:
         assert (await client.read("counter", "a")).value["total"] == total

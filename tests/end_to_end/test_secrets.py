@@ -66,7 +66,7 @@ async def test_a_user_goes_on_after_a_rotation_and_needs_a_new_file_after_a_thef
                 return told[-1].code == Exit.DONE
 
             await until(rotated, "new secrets")
-            assert "clients go on" in told[-1].out
+            assert "stay valid" in told[-1].out
             await goes_on()
             async with patiently(old) as again:
                 assert await again.read("ledger", "a")

@@ -222,7 +222,8 @@ def described(value: object) -> list[str]:
     lines: list[str] = []
     for paragraph in text.replace("\nRaises ", "\n\nRaises ").split("\n\n"):
         before, *named = _NAMED.split(paragraph)
-        lines += [" ".join(before.split())] if before.strip() else []
+        if before.strip():
+            lines += [" ".join(before.split()), *([""] if named else [])]  # Markdown needs a blank line before a list
         lines += [
             f"- `{names.replace(', ', '`, `')}`: {' '.join(meaning.split())}"
             for names, meaning in zip(named[::2], named[1::2], strict=True)

@@ -1,4 +1,4 @@
-/* A number that everybody may raise. document.json declares it, and what each handler is given; moot.js explains the functions. */
+/* A counter that anyone can increment. document.json declares its state and messages; moot.js documents the API. */
 import { document } from "./moot.js";
 
 export const handle = document((call) => {

@@ -1,5 +1,5 @@
 import { connect } from "moot-client";
-import type { TemplateMessages, TemplateView } from "./document"; // written whenever you save the document
+import type { TemplateMessages, TemplateView } from "./document"; // regenerated whenever you save the document
 
 const login = document.querySelector("button")!;
 const list = document.querySelector("ul")!;

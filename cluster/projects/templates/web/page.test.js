@@ -1,4 +1,4 @@
-// Two people in a real browser. It needs Chrome or Chromium; the variable CHROME says where one is.
+// Tests two users in a real browser. Requires Chrome or Chromium; set CHROME to its path if it is not found.
 
 import { existsSync } from "node:fs";
 import test from "node:test";
