@@ -2,7 +2,8 @@
 
 | file | what it does |
 |---|---|
-| `node.py` | builds, starts and stops everything; begin here |
+| `node.py` | starts and stops everything; begin here |
+| `assembly/` | builds the components of a node and wires them together |
 | `loop.py` | runs the turns of the pump, and carries out their writes, syncs (group commit), frames and deliveries |
 | `code_analysis.py` | does most of the work of compiling code in a thread |
 | `native_code.py` | compiles modules of WebAssembly in a child process, and keeps the result |

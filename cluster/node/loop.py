@@ -108,6 +108,10 @@ class NodeLoop:
         fatal: Callable[[BaseException], None],
         stall_heartbeats: StallHeartbeater,
         guard: Guard,
+        *,
+        on_metadata: Callable[[], None] = lambda: None,
+        on_heartbeats: Callable[[], None] = lambda: None,
+        on_stall: Callable[[float], None] = lambda duration_ms: None,
     ) -> None:
         self.core = core
         self.stall_heartbeats = stall_heartbeats
@@ -153,11 +157,11 @@ class NodeLoop:
         self.on_turn: list[Callable[[], None]] = []
         """Called after each turn."""
         self._metadata_version = -1
-        self.on_metadata: Callable[[], None] = lambda: None
+        self._on_metadata = on_metadata
         """Called after a turn in which this node got new decisions of the cluster."""
-        self.on_heartbeats: Callable[[], None] = lambda: None
+        self._on_heartbeats = on_heartbeats
         """Called when a round of heartbeats was sent."""
-        self.on_stall: Callable[[float], None] = lambda duration_ms: None
+        self._on_stall = on_stall
         """Called with the duration of a turn that blocked the event loop for long."""
 
     # -- inputs ------------------------------------------------------------------------------------------------------
@@ -309,13 +313,13 @@ class NodeLoop:
             self._log_divergences()
         if core.metadata.current.version != self._metadata_version:
             self._metadata_version = core.metadata.current.version
-            self.on_metadata()
+            self._on_metadata()
         if core.fenced:
             raise IdentityFenced(core.fenced)
         if self.turns % YOUNG_COLLECTION_EVERY_TURNS == 0:
             self._collect_young()
         if core.liveness.round != round_before:
-            self.on_heartbeats()
+            self._on_heartbeats()
         for begin in self.on_turn:
             begin()
         self._schedule()
@@ -362,7 +366,7 @@ class NodeLoop:
             self._note_standstill(ended_ms)
             self._catching_up = ITERATIONS_TO_CATCH_UP
             self._sync_first = True
-            self.on_stall(ended_ms - began_ms)
+            self._on_stall(ended_ms - began_ms)
 
     def _compute(self, step: Callable[[float], Result]) -> Result:
         """Run a step. If it takes long, another thread sends heartbeats meanwhile."""

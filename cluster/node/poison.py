@@ -153,7 +153,8 @@ class Watchdog:
 
     def stop(self) -> None:
         self._stopped.set()
-        self._thread.join(timeout=1)
+        if self._thread.is_alive():
+            self._thread.join(timeout=1)
 
     def _watch(self) -> None:
         """Look four times within the limit whether the same command still runs."""

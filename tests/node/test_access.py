@@ -72,7 +72,7 @@ async def test_roles_count_from_the_moment_they_are_decided_and_secrets_stay_whe
         assert found is not None
         secrets, address = found.secrets, f"127.0.0.1:{node.config.client_port}"
         ca = secrets.authority.certificate_pem.decode()
-        local = TokenSigner(secrets.token_key, node._cluster_id.hex()).create("n1@node", 60, int(time.time()))
+        local = TokenSigner(secrets.token_key, node.storage.cluster_id.hex()).create("n1@node", 60, int(time.time()))
         async with connect(address, token=local, ca=ca) as operator:
             assert (await operator.admin("AddAuthority", name="staff")).changed
             made = await operator.admin("CreateToken", principal="owen@staff", duration_ms=60_000)

@@ -107,21 +107,21 @@ async def test_a_node_that_stops_waits_for_a_store_that_stalls(tmp_path: Path, m
     client, peer, gossip = choose_ports(1, 3)[0]
     ports = {"client_port": client, "peer_port": peer, "gossip_port": gossip}
     node = Node(NodeConfig(node_id="n1", data_dir=str(tmp_path / "d"), init="on", disk_free_bytes_min=0, **ports))
-    await node.start()
     stalls: list[Overloaded] = []
-    write, stop = RocksEngine.write, node.loop.stop
+    write, stop = RocksEngine.write, NodeLoop.stop
 
     def write_unless_stalled(engine: RocksEngine, batch: Batch) -> None:
         if stalls:
             raise stalls.pop()
         write(engine, batch)
 
-    def stop_and_stall() -> None:
-        stop()
+    def stop_and_stall(loop: NodeLoop) -> None:
+        stop(loop)
         stalls.extend([Overloaded("the storage engine stalls")] * 2)
 
     monkeypatch.setattr(RocksEngine, "write", write_unless_stalled)
-    monkeypatch.setattr(node.loop, "stop", stop_and_stall)
+    monkeypatch.setattr(NodeLoop, "stop", stop_and_stall)
+    await node.start()
     await node.stop()
     assert stalls == []
     await node.wait()

@@ -10,7 +10,7 @@ from cluster.core.archiving import audit
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.scrub import Scrubber
 from cluster.core.config import CoreConfig
-from cluster.node.node import archive_rules
+from cluster.node.assembly.core import archive_rules
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.restore.verify import verify

@@ -121,10 +121,10 @@ async def test_an_address_for_clients_is_registered_when_no_node_is_of_release_0
         assert n1.core.metadata.current.access == NO_ACCESS
         assert n1.core.metadata.current.client_address("n3") == "127.0.0.1:4"
 
-        n1._join_server._versions = lambda: {NodeId("n2"): 2, NodeId("n3"): 2}
-        await introduce_to(host, int(port), n3, n1._cluster_id, identity.store)
+        n1.network.join_server._versions = lambda: {NodeId("n2"): 2, NodeId("n3"): 2}
+        await introduce_to(host, int(port), n3, n1.storage.cluster_id, identity.store)
         assert n1.core.metadata.current.client_address("n3") == "moot.example:443"
-        old = introduction_of(configured(tmp_path / "n2"), n1._cluster_id, bytes(16), 0)
+        old = introduction_of(configured(tmp_path / "n2"), n1.storage.cluster_id, bytes(16), 0)
         answer, _ = await introduce(host, int(port), msgspec.structs.replace(old, version_min=1, version_max=1))
         assert answer.failure is not None
         assert answer.failure.reason == ReleaseMismatch.reason

@@ -95,7 +95,7 @@ async def boot(config: NodeConfig) -> Bootstrap:
 
 async def standing(node: Node, name: str, *wanted: Standing) -> None:
     for each in wanted:
-        await node._system_document.send("node", {"do": "standing", "node": name, "standing": each})
+        await node.network.system_document.send("node", {"do": "standing", "node": name, "standing": each})
     await comes(lambda: known(node, name).standing is wanted[-1])
 
 
@@ -180,7 +180,7 @@ async def test_a_node_that_joins_is_registered_and_begins_with_what_was_decided_
         assert not node_metadata.is_blank(found.engine)
         found.engine.close()
         assert held == []
-        assert found.cluster_file.cluster_id == n1._cluster_id
+        assert found.cluster_file.cluster_id == n1.storage.cluster_id
         assert [each.node_id for each in found.cluster_file.peers] == ["n1", "n2"]
         own = known(n1, "n2")
         assert (own.directory, own.zone, own.peer_port) == (store, "z9", PORTS[1])
@@ -290,7 +290,7 @@ async def test_join_of_a_directory_that_has_joined_is_ignored(tmp_path: Path) ->
 async def test_a_clock_that_is_off_keeps_a_newcomer_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         now_ms = wall_ms()  # both clocks stand still, or the time that a question takes would count too
-        monkeypatch.setattr(n1._join_server, "_clock_ms", lambda: now_ms)
+        monkeypatch.setattr(n1.network.join_server, "_clock_ms", lambda: now_ms)
         monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms + 2_500)
         with pytest.raises(ClockSkewed, match=r"2\.5 s ahead of"):
             await bootstrap(configured(tmp_path / "d", join=(address,)))

@@ -68,7 +68,7 @@ async def invite(node: Node, expires_ms: int = FAR_MS, made_with: bytes = b"") -
     assert node._security is not None
     authority = node._security.admin.authority_fingerprint
     invitation = Invitation.create(made_with or authority)
-    await node._system_document.send("access", {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms})
+    await node.network.system_document.send("access", {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms})
     return Invitation(authority, invitation.secret).text
 
 
@@ -82,7 +82,7 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
         await n2.start()
         try:
             await comes(lambda: n1.node in n2.core.connected and n2.node in n1.core.connected)
-            await comes(lambda: all(each.state is State.ALIVE for each in n1._members.node_statuses()))
+            await comes(lambda: all(each.state is State.ALIVE for each in n1.network.members.node_statuses()))
         finally:
             await n2.stop()
         ours, theirs = load_credentials(tmp_path / "n1"), load_credentials(tmp_path / "d")
@@ -99,8 +99,10 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
 
         await boot(configured(tmp_path / "d", join=(address,)))
         decided: list[str] = []
-        send = n1._system_document.send
-        monkeypatch.setattr(n1._system_document, "send", lambda channel, body: decided.append(channel) or send(channel, body))
+        send = n1.network.system_document.send
+        monkeypatch.setattr(
+            n1.network.system_document, "send", lambda channel, body: decided.append(channel) or send(channel, body)
+        )
         with pytest.raises(InvitationInvalid):
             await boot(configured(tmp_path / "other", "n3", join=(address,), invitation=invitation))
         assert "join" not in decided, "whoever finds a used invitation cannot fill the log with it"
@@ -120,7 +122,7 @@ async def test_an_invitation_lasts_no_longer_because_a_clock_was_ahead(tmp_path:
         cluster_time, minute_ms, began_ms = n1.core.cluster_time, 60_000, wall_ms()
         cluster_time.raise_to(began_ms + 365 * 86_400_000, n1.core.now_ms)
         context: Any = SimpleNamespace(
-            core=n1.core, security=n1._security.admin, system_document=n1._system_document, nodes=list, versions=dict
+            core=n1.core, security=n1._security.admin, system_document=n1.network.system_document, nodes=list, versions=dict
         )
         made = await create_invitation(context, {"duration_ms": minute_ms})
         assert began_ms <= made["expires_at_ms"] <= wall_ms() + 2 * minute_ms, "its end is shown by the clocks"
@@ -201,7 +203,7 @@ async def test_a_node_that_was_refused_for_old_secrets_joins_with_new_ones_or_an
         file.write_text(own.text)
         made = own.make_next(SecretsInForce(), int(time.time()), stolen=False)
         wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by}
-        await n1._system_document.send("access", {"do": "replace_secrets", **wanted})
+        await n1.network.system_document.send("access", {"do": "replace_secrets", **wanted})
         await comes(lambda: own.number == 1)
         n2, n3 = ({"join": (address,), "secrets_file": str(file)} for _ in range(2))
         for name, settings in (("n2", n2), ("n3", n3)):
@@ -251,7 +253,7 @@ class Three:
 
     def way(self, name: str) -> Way:
         """To one of them, as a client that knows only the old secrets."""
-        cluster_id = self.running[0]._cluster_id.hex()
+        cluster_id = self.running[0].storage.cluster_id.hex()
         token = TokenSigner(self.old.token_key, cluster_id).create("n1@node", 600, int(time.time()))
         proof = {"token": token, "ca": self.old.authority.certificate_pem.decode()}
         return Way([f"127.0.0.1:{self.places[name][0]}"], lambda who: proof)
@@ -291,7 +293,7 @@ async def test_secrets_are_replaced_while_the_cluster_runs_and_strand_nobody(tmp
     again = await three.start("n3")
     assert secrets_of(again).number == 1, "before it gossips"
     await comes(lambda: again.core.connected == {"n1", "n2"} and again.node in n1.core.connected & n2.core.connected)
-    await comes(lambda: all(each.state is State.ALIVE for each in again._members.node_statuses()))
+    await comes(lambda: all(each.state is State.ALIVE for each in again.network.members.node_statuses()))
     assert len({secrets_of(node).text for node in three.running}) == 1
 
 
@@ -320,12 +322,12 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
         await ask_one(three.way("n1").places[0], "GetStatus", timeout_s=20)
 
     peer, store = f"127.0.0.1:{n1.config.peer_port}", known(n1, "n3").directory
-    shown = credentials.shown(n1._cluster_id, "n3")
+    shown = credentials.shown(n1.storage.cluster_id, "n3")
     for starting in (False, True):
         with pytest.raises(NodeRemoved, match="compromised"):
             await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=starting)
     with pytest.raises(InvitationInvalid, match="replaced before it joined"):
-        await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1._cluster_id, "n9"))
+        await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1.storage.cluster_id, "n9"))
     with pytest.raises(InvitationInvalid):
         await boot(configured(tmp_path / "n9", "n9", join=(peer,), invitation=invitation))
     assert [each.node for each in n1.core.metadata.current.nodes] == ["n1", "n2", "n3"]
@@ -342,7 +344,7 @@ async def test_a_stolen_node_is_dead_as_soon_as_that_is_decided(three: Three) ->
     n1 = three.running[0]
 
     def alive() -> list[str]:
-        return [each.node for each in n1._members.node_statuses() if each.state is State.ALIVE]
+        return [each.node for each in n1.network.members.node_statuses() if each.state is State.ALIVE]
 
     await comes(lambda: alive() == ["n1", "n2", "n3"])
     before = n1.core.metadata.current
@@ -356,7 +358,7 @@ async def test_secrets_that_nobody_has_are_replaced_by_others(tmp_path: Path) ->
     """The node that made them is gone. Until then the stolen ones count, and clients do not go on with them."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         lost = {"number": 1, "fingerprint": "ab" * 8, "made_by": "n9", "stolen": True}
-        await node._system_document.send("access", {"do": "replace_secrets", **lost})
+        await node.network.system_document.send("access", {"do": "replace_secrets", **lost})
         secrets = secrets_of(node)
         token = secrets.admin.signer.create("n1@node", 600, int(time.time()))
         proof = {"token": token, "ca": secrets.admin.client_authority}
@@ -385,7 +387,7 @@ async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writ
     made = secrets_of(node).make_next(SecretsInForce(), int(time.time()), stolen=stolen)
     monkeypatch.setattr(writing, no_room)
     wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by, "stolen": stolen}
-    await node._system_document.send("access", {"do": "replace_secrets", **wanted})
+    await node.network.system_document.send("access", {"do": "replace_secrets", **wanted})
 
 
 @pytest.mark.parametrize("writing", ["cluster.security.secrets.replace_file", "tempfile.NamedTemporaryFile"])
@@ -450,7 +452,7 @@ async def test_clients_of_a_secure_cluster_need_tls_and_a_token(tmp_path: Path) 
         found = load_credentials(tmp_path / "n1")
         assert found is not None
         trusted = grpc.ssl_channel_credentials(found.secrets.authority.certificate_pem)
-        token = TokenSigner(found.secrets.token_key, n1._cluster_id.hex()).create("n1@node", 60, int(time.time()))
+        token = TokenSigner(found.secrets.token_key, n1.storage.cluster_id.hex()).create("n1@node", 60, int(time.time()))
         async with grpc.aio.secure_channel(f"127.0.0.1:{n1.config.client_port}", trusted) as channel:
             ask = admin_pb2_grpc.AdminServiceStub(channel).GetStatus
             status = await ask(admin_pb2.GetStatusRequest(), metadata=(("authorization", f"Bearer {token}"),))

@@ -63,7 +63,7 @@ async def test_a_store_that_fails_a_start_is_replaced_at_the_next_if_others_have
     node = Node(config)
     with pytest.raises(StorageDamaged):
         await node.start()
-    node._engine.close()
+    node.storage.engine.close()
     assert await begins_blank(config) == (tmp_path / "d" / DAMAGED).exists() == (nodes == 3)
     notes = [tmp_path / "d" / store / CORRUPT_FILE for store in (STORE, DAMAGED)]
     assert not any(note.exists() for note in notes), "it counts for one start, also if somebody moves the store back"
@@ -76,8 +76,8 @@ async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_sta
     await node.start()
     batch = Batch()
     batch.delete_range(Family.HISTORY, b"\xff", b"\xff\xff")  # as when the replica is replaced
-    node._engine.write(batch)
-    node._engine._compact(Family.HISTORY, [(b"\xff", b"\xff\xff")])
+    node.storage.engine.write(batch)
+    node.storage.engine._compact(Family.HISTORY, [(b"\xff", b"\xff\xff")])
     node.core.save_records(None)
     node.loop.wake()
     with pytest.raises(StorageDamaged):
@@ -85,7 +85,7 @@ async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_sta
     with suppress(StorageDamaged):
         await node.stop()
     with suppress(StorageDamaged):
-        node._engine.close()
+        node.storage.engine.close()
     gc.enable()
     assert await begins_blank(config)
 
@@ -101,6 +101,6 @@ async def test_a_store_with_the_only_copy_of_a_shard_stays(tmp_path: Path, copie
     node = Node(config)
     with pytest.raises(StorageDamaged):
         await node.start()
-    node._engine.close()
+    node.storage.engine.close()
     assert await begins_blank(config) == (tmp_path / "d" / DAMAGED).exists() == (copies == 3)
     assert not (tmp_path / "d" / STORE / CORRUPT_FILE).exists()

@@ -26,7 +26,9 @@ pytestmark = pytest.mark.slow
 
 
 def context_of(node: Node) -> Any:
-    return SimpleNamespace(core=node.core, security=secrets_of(node).admin, system_document=node._system_document, nodes=list)
+    return SimpleNamespace(
+        core=node.core, security=secrets_of(node).admin, system_document=node.network.system_document, nodes=list
+    )
 
 
 async def rotate(node: Node, *, stolen: bool) -> int:
@@ -38,7 +40,7 @@ async def test_the_decision_about_new_secrets_is_durable_before_they_are(
 ) -> None:
     """After a power cut in between, their maker heard only who had them, and that was nobody."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
-        own, engine, now = secrets_of(node), node._engine, node.core.metadata.current
+        own, engine, now = secrets_of(node), node.storage.engine, node.core.metadata.current
         sync, store, steps = type(engine).sync, SecretsFolder.store, list[str]()
 
         def noted_sync(self: Any) -> None:
@@ -113,7 +115,7 @@ async def test_distrusting_a_node_again_replaces_secrets_that_nobody_got(
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
         await boot(configured(tmp_path / "n2", "n2", join=(address,), invitation=await invite(n1)))
         lost = {"number": 1, "fingerprint": "ab" * 8, "made_by": "n9", "stolen": True, "distrusted": "n2"}
-        await n1._system_document.decide("access", {"do": "replace_secrets", **lost})
+        await n1.network.system_document.decide("access", {"do": "replace_secrets", **lost})
         for changed in (True, False):
             answer = await admin.distrust_node(context_of(n1), {"node_id": "n2", "reason": "a laptop"})
             assert (secrets_of(n1).number, answer["changed"], answer["nodes_lacking"]) == (2, changed, [])

@@ -62,7 +62,7 @@ def seen_by(node: Node) -> dict[str, int]:
     """The nodes that this one sees alive, each with the peer port that its registry has."""
     if not node.core.metadata.current.nodes:
         return {}
-    statuses = [each for each in node._members.node_statuses() if each.state is State.ALIVE]
+    statuses = [each for each in node.network.members.node_statuses() if each.state is State.ALIVE]
     return {each.node: each.registered.peer_port for each in statuses if each.registered is not None}
 
 
@@ -111,17 +111,17 @@ async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one
     places = dict(zip(NAMES, choose_ports(2, 3), strict=False))
     begins = {"initial_nodes": listed(places), "replication_factor": 1}
     async with running(tmp_path, places, dict.fromkeys(places, begins)) as nodes:
-        await comes(lambda: all(seen_by(node) and all(each.directory for each in node._members.nodes) for node in nodes))
+        await comes(lambda: all(seen_by(node) and all(each.directory for each in node.network.members.nodes) for node in nodes))
 
     first, second = {"n1": places["n1"]}, {"n2": places["n2"]}
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         async with running(tmp_path, first, {"n1": {}}) as (n1,):
             async with running(tmp_path, second, {"n2": {"advertise_peer_port": deaf.getsockname()[1]}}):
-                await comes(lambda: bool(n1._members._relocated.addresses))
+                await comes(lambda: bool(n1.network.members._relocated.addresses))
             async with running(tmp_path, second, {"n2": {}}) as (n2,), asyncio.timeout(25):
                 await comes(lambda: "n2" in n1.core.connected)
-                await n2._system_document.send("placement", {"frozen": True})
+                await n2.network.system_document.send("placement", {"frozen": True})
                 await comes(lambda: all(seen_by(node) == peer_ports(places) for node in (n1, n2)))
 
 
@@ -141,6 +141,6 @@ async def test_a_node_whose_disk_is_full_goes_on_when_another_one_joins(
         async with asyncio.timeout(TIMEOUT_S), running(tmp_path, {"n2": places["n2"]}, {"n2": {"join": (address,)}}):
             await comes(lambda: "n2" in n1.core.connected)
             monkeypatch.undo()
-            await n1._system_document.send("placement", {"frozen": True})
-            await comes(lambda: [each.node_id for each in n1._cluster_file.peers] == ["n1", "n2"])
-        assert cluster_file.load_cluster_file(tmp_path / "n1") == n1._cluster_file
+            await n1.network.system_document.send("placement", {"frozen": True})
+            await comes(lambda: [each.node_id for each in n1.network.saved_peers.cluster_file.peers] == ["n1", "n2"])
+        assert cluster_file.load_cluster_file(tmp_path / "n1") == n1.network.saved_peers.cluster_file

@@ -1,0 +1,249 @@
+"""Builds the servers for clients, operators and metrics. Optional ones are imported only if they are configured."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from cluster.config import NodeConfig, disclosed
+from cluster.core.node_core import NodeCore
+from cluster.gateway.limits import Limits
+from cluster.gateway.logins import providers
+from cluster.gateway.server import Gateway
+from cluster.gateway.session import Dependencies
+from cluster.gossip.messages import State
+from cluster.ids import NodeId
+from cluster.node.admin.context import AdminContext
+from cluster.node.admin.leader_calls import LeaderCalls
+from cluster.node.admin.service import AdminService
+from cluster.node.assembly.core import Core
+from cluster.node.assembly.network import Network
+from cluster.node.assembly.services import Services
+from cluster.node.assembly.storage import Storage
+from cluster.node.backend import NodeBackend, run_operation
+from cluster.node.call_times import CallTimes
+from cluster.node.loop import monotonic_ms
+from cluster.node.membership.membership import Membership
+from cluster.node.node_metrics import NodeMetrics, Sources
+from cluster.node.open_files import OpenFiles
+from cluster.node.public_pages import PublicPages
+from cluster.session.operations import Operation, Reply
+from cluster.shard.model.metadata_cache import MetadataCache
+
+if TYPE_CHECKING:
+    from cluster.gateway.guard import App
+    from cluster.gateway.http_server import HttpGateway, HttpServer
+    from cluster.node.security import NodeSecurity
+
+GATEWAYS_TOLD_MAX = 8
+PRINCIPAL_OPERATIONS_PER_SECOND = 5_000
+PRINCIPAL_BYTES_PER_SECOND = 16 * 1024 * 1024
+"""Bounds for one principal, where principals are proven."""
+ADDRESSES_KEPT_MS = 500.0
+"""Thousands of clients may come or leave at once, and it takes a while to look at all nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Gateways:
+    """The servers of a node: the gateway on the client port, and those on the HTTP and metrics ports if they are configured."""
+
+    client: Gateway
+    http: HttpGateway | None
+    metrics: HttpServer | None
+
+
+class _SessionSource:
+    """The source of what a new session needs to know about the cluster."""
+
+    def __init__(self, core: NodeCore, members: Membership) -> None:
+        self._core = core
+        self._members = members
+        self._pages = PublicPages(core.metadata, core.bundle)
+        self._source = random.Random()
+        self._addresses: list[str] = []
+        """The client addresses of all nodes."""
+        self._addresses_alive: list[str] = []
+        """The client addresses of the other nodes that are alive."""
+        self._addresses_until_ms = 0.0
+
+    def cluster_ms(self) -> int:
+        """The time of new sessions."""
+        return self._core.cluster_time.read(monotonic_ms())
+
+    def dependencies(self) -> Dependencies:
+        """Some of the other nodes that are alive. Clients get different ones, so the loss of this node spreads them."""
+        if monotonic_ms() >= self._addresses_until_ms:
+            nodes = [status for status in self._members.node_statuses() if status.client_address]
+            self._addresses = [status.client_address for status in nodes]
+            self._addresses_alive = [
+                status.client_address for status in nodes if status.node != self._core.node and status.state is State.ALIVE
+            ]
+            self._addresses_until_ms = monotonic_ms() + ADDRESSES_KEPT_MS
+        others = self._addresses_alive
+        told = self._source.sample(others, min(len(others), GATEWAYS_TOLD_MAX))
+        metadata, sites = self._core.metadata.current, self._core.metadata.settings.sites
+        logins = providers(metadata.access, metadata.logins)
+        return Dependencies(self._core.cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have)
+
+
+def build_gateway(
+    config: NodeConfig,
+    storage: Storage,
+    core: Core,
+    network: Network,
+    services: Services,
+    security: NodeSecurity | None,
+    *,
+    files: OpenFiles,
+    ready: Callable[[], bool],
+    streams: Callable[[], Mapping[str, int]],
+) -> Gateways:
+    """Build the servers and the backend that they share. The caller starts them.
+
+    ready: whether load balancers should send clients to this node. streams: the number of open streams of each principal.
+    """
+    loop, times = network.loop, CallTimes()
+    ask = partial(run_operation, loop)
+
+    async def ask_node(operation: Operation, timeout_ms: float, node: NodeId) -> Reply:
+        return await run_operation(loop, operation, timeout_ms, node=node)
+
+    def expiries() -> Mapping[str, float]:
+        return {} if security is None else security.expiries()
+
+    sources = Sources(
+        loop,
+        network.gossip.core,
+        network.members.node_statuses,
+        storage.measure,
+        storage.engine.memory_bytes,
+        config.disk_free_bytes_min,
+        times,
+        core.handler_failures.by_space,
+        core.handler_failures.flows,
+        expiries,
+        network.packets.totals,
+        lambda: max(streams().values(), default=0) / config.principal_streams_max,
+    )
+    node_metrics = NodeMetrics(sources)
+    context = AdminContext(
+        cluster_id=storage.cluster_id.hex(),
+        loop=loop,
+        code=services.code,
+        engine=storage.engine,
+        nodes=network.members.node_statuses,
+        explain_node=network.gossip.explain,
+        system_document=network.system_document,
+        ask=ask,
+        ask_node=ask_node,
+        leaders=LeaderCalls(loop, ask),
+        handler_failures=core.handler_failures.recent,
+        peer_refusals=lambda: network.transport.refusals,
+        versions=lambda: network.transport.versions,
+        node_metrics=node_metrics.read,
+        times=times,
+        packets=network.packets,
+        streams=streams,
+        streams_max=config.principal_streams_max,
+        expiries=expiries,
+        settings=disclosed(config),
+        security=security.admin if security is not None else None,
+        chaos=config.chaos,
+        archive_days=config.archive_days if services.archiving is not None else None,
+        read_archive=services.archive_reads.ask if services.archive_reads is not None else None,
+        delayed_links=network.delayed_links,
+    )
+    backend = NodeBackend(loop, AdminService(context), times, ready, services.tracing)
+    sessions, secure = _SessionSource(loop.core, network.members), security is not None
+    limits = _limits(config, files.clients, secure=secure)
+    return Gateways(
+        _client_gateway(
+            config, backend, limits, sessions, security, loop.core.metadata, partial(_metrics_app, node_metrics, times)
+        ),
+        _http_gateway(config, backend, _limits(config, files.http, secure=secure), sessions, security),
+        _metrics_server(config, node_metrics, times),
+    )
+
+
+def _client_gateway(
+    config: NodeConfig,
+    backend: NodeBackend,
+    limits: Limits,
+    sessions: _SessionSource,
+    security: NodeSecurity | None,
+    metadata: MetadataCache,
+    metrics: Callable[[], App],
+) -> Gateway:
+    if security is None:
+        return Gateway(
+            backend,
+            config.client_host,
+            config.client_port,
+            also=config.plain_client_hosts[1:],
+            limits=limits,
+            clock_ms=sessions.cluster_ms,
+            dependencies=sessions.dependencies,
+            origins=config.http_origins,
+        )
+    return Gateway(
+        backend,
+        security.host,
+        config.client_port,
+        limits=limits,
+        clock_ms=sessions.cluster_ms,
+        identity=security.identity,
+        tls=security.tls,
+        access=lambda: metadata.current.access,
+        names=security.names,
+        dependencies=sessions.dependencies,
+        origins=config.http_origins,
+        metrics=metrics,
+    )
+
+
+def _http_gateway(
+    config: NodeConfig, backend: NodeBackend, limits: Limits, sessions: _SessionSource, security: NodeSecurity | None
+) -> HttpGateway | None:
+    if not config.http_port:
+        return None
+    from cluster.gateway.http_server import HttpGateway
+
+    return HttpGateway(
+        backend,
+        config.http_port,
+        limits=limits,
+        identity=security.identity if security is not None else None,
+        clock_ms=sessions.cluster_ms,
+        dependencies=sessions.dependencies,
+        origins=config.http_origins,
+    )
+
+
+def _metrics_server(config: NodeConfig, node_metrics: NodeMetrics, times: CallTimes) -> HttpServer | None:
+    if not config.metrics_port:
+        return None
+    from cluster.node.metrics import metrics_server
+
+    return metrics_server(node_metrics, times, config.metrics_port)
+
+
+def _metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
+    from cluster.node.metrics import metrics_app
+
+    return metrics_app(node_metrics, times)
+
+
+def _limits(config: NodeConfig, connections_max: int, *, secure: bool) -> Limits:
+    """The limits of a gateway, with fewer connections than usual where the system grants fewer open files."""
+    usual = Limits()
+    return Limits(
+        connections_max=min(usual.connections_max, connections_max),
+        principal_streams_max=config.principal_streams_max,
+        principal_operations_per_second=config.principal_operations_per_second
+        or (PRINCIPAL_OPERATIONS_PER_SECOND if secure else usual.principal_operations_per_second),
+        principal_bytes_per_second=config.principal_bytes_per_second
+        or (PRINCIPAL_BYTES_PER_SECOND if secure else usual.principal_bytes_per_second),
+    )

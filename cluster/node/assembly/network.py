@@ -1,0 +1,183 @@
+"""Builds the peer transport, the loop that drives the node core, gossip and membership."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cluster.access import NodeAccess
+from cluster.config import NodeConfig
+from cluster.core.node_core import NodeCore
+from cluster.gossip.messages import Load
+from cluster.node.assembly.storage import Storage
+from cluster.node.backend import run_operation
+from cluster.node.disk_space import DiskSpace
+from cluster.node.guard import Guard
+from cluster.node.loop import NodeLoop, monotonic_ms
+from cluster.node.membership.bootstrap import (
+    Introduce,
+    configured_node,
+    save_peers,
+)
+from cluster.node.membership.cluster_file import ClusterFile
+from cluster.node.membership.copies import process_id
+from cluster.node.membership.gossip import NodeGossip
+from cluster.node.membership.join_server import (
+    JoinServer,
+    wall_ms,
+)
+from cluster.node.membership.membership import Membership
+from cluster.node.own_clock import OwnClock
+from cluster.node.peer_packets import PeerPackets
+from cluster.node.stall_heartbeats import StallHeartbeater
+from cluster.node.system_document import SystemDocumentClient
+from cluster.shardmap.nodes import Nodes
+from cluster.transport.delayed_links import DelayedLinks
+from cluster.transport.peer import PeerEvents
+from cluster.transport.tcp import TcpPeerTransport
+from cluster.transport.tcp_inbound import OnIntroduction
+
+if TYPE_CHECKING:
+    from cluster.node.security import NodeSecurity
+
+
+class SavedPeers:
+    """The peer addresses in the cluster file, which are also the seeds of gossip."""
+
+    def __init__(self, config: NodeConfig, cluster_file: ClusterFile, gossip: NodeGossip) -> None:
+        self._config = config
+        self._gossip = gossip
+        self.cluster_file = cluster_file
+
+    def save(self, nodes: Nodes) -> None:
+        """Store the addresses of these nodes if they have changed."""
+        saved = save_peers(Path(self._config.data_dir), self.cluster_file, nodes, configured_node(self._config))
+        if saved is not self.cluster_file:
+            self.cluster_file = saved
+            self._gossip.look_for(saved.peers)
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """The components that connect a node core to its peers. own_access: the key and client address that this node registers."""
+
+    transport: TcpPeerTransport
+    delayed_links: DelayedLinks
+    packets: PeerPackets
+    disk: DiskSpace
+    loop: NodeLoop
+    gossip: NodeGossip
+    own_clock: OwnClock
+    own_access: NodeAccess
+    saved_peers: SavedPeers
+    members: Membership
+    system_document: SystemDocumentClient
+    join_server: JoinServer
+
+
+def build_network(
+    config: NodeConfig,
+    storage: Storage,
+    core: NodeCore,
+    security: NodeSecurity | None,
+    guard: Guard,
+    *,
+    inbound_max: int,
+    events: PeerEvents,
+    on_introduction: OnIntroduction,
+    on_metadata: Callable[[], None],
+    on_heartbeats: Callable[[], None],
+    on_stall: Callable[[float], None],
+    introduce: Introduce,
+    load: Callable[[], Load],
+    fail: Callable[[BaseException], None],
+) -> Network:
+    """Wire the core to its peers. The caller starts the transport and gossip.
+
+    on_metadata, on_heartbeats, on_stall: see `NodeLoop`. load: this node's load, for gossip. fail: ends the node.
+    """
+    node, engine, peers = core.node, storage.engine, storage.cluster_file.peers
+    delayed_links = DelayedLinks()
+    transport = TcpPeerTransport(
+        cluster_id=storage.cluster_id.hex(),
+        node=node,
+        boot_generation=storage.generation,
+        host=config.host,
+        port=config.peer_port,
+        events=events,
+        source=random.Random(),
+        on_introduction=on_introduction,
+        process=process_id(wall_ms()),
+        proof=security.proof if security is not None else None,
+        inbound_max=inbound_max,
+        delayed_links=None if config.chaos == "off" else delayed_links,
+    )
+    stall_heartbeats = StallHeartbeater(transport, monotonic_ms, config.election_timeout_ms, core.liveness.standstill_ms_max)
+    disk = DiskSpace(node, engine.room, config.disk_free_bytes_min, engine.reclaim, engine.scrub)
+    loop = NodeLoop(
+        core,
+        engine,
+        transport,
+        config.fsync_mode,
+        disk,
+        fail,
+        stall_heartbeats,
+        guard,
+        on_metadata=on_metadata,
+        on_heartbeats=on_heartbeats,
+        on_stall=on_stall,
+    )
+    gossip = NodeGossip(
+        config,
+        cluster_id=storage.cluster_id.hex(),
+        generation=storage.generation,
+        first_nodes=peers,
+        load=load,
+        map_version=lambda: core.router.map.version,
+        heard_ago_ms=lambda peer: monotonic_ms() - core.liveness.heard_ms(peer),
+        seal=security.seal if security is not None else None,
+    )
+    own_access = NodeAccess(node, security.key if security is not None else b"", config.advertise_clients)
+    saved_peers = SavedPeers(config, storage.cluster_file, gossip)
+    members = Membership(
+        config=config,
+        core=core,
+        initial_nodes=peers,
+        store=core.liveness.store_id,
+        introduce=introduce,
+        save_nodes=saved_peers.save,
+        transport=transport,
+        gossip=gossip,
+        on_removed=lambda peer: events.on_disconnected(peer, True),
+        fail=fail,
+        source=random.Random(),
+        access=own_access,
+        secrets=security,
+    )
+    system_document = SystemDocumentClient(core, partial(run_operation, loop))
+    join_server = JoinServer(
+        storage.cluster_id,
+        core,
+        system_document,
+        on_new_address=members.on_new_address,
+        versions=lambda: transport.versions,
+        secrets=security,
+    )
+    return Network(
+        transport=transport,
+        delayed_links=delayed_links,
+        packets=PeerPackets(transport.take_packets),
+        disk=disk,
+        loop=loop,
+        gossip=gossip,
+        own_clock=OwnClock(core.clocks),
+        own_access=own_access,
+        saved_peers=saved_peers,
+        members=members,
+        system_document=system_document,
+        join_server=join_server,
+    )

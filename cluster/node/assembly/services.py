@@ -1,0 +1,61 @@
+"""Builds the helpers that the loop calls after each turn. Optional ones are imported only if they are configured."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from cluster.config import NodeConfig
+from cluster.core.deploy.analyses import AnalysedLoader
+from cluster.node.assembly.storage import Storage
+from cluster.node.code_analysis import CodeAnalysis
+from cluster.node.loop import NodeLoop
+from cluster.node.membership.join_server import (
+    wall_ms,
+)
+from cluster.node.native_code import NativeCode
+
+if TYPE_CHECKING:
+    from cluster.node.archive_reads import ArchiveReads
+    from cluster.node.archiving import Archiving
+    from cluster.node.object_store import ObjectStore
+    from cluster.node.span_export import SpanExport
+    from cluster.node.tracing import Tracing
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """The helpers that do slow work for the node core in other threads. Those that are not configured are None."""
+
+    code: CodeAnalysis
+    archiving: Archiving | None
+    archive_reads: ArchiveReads | None
+    tracing: Tracing | None
+
+
+def build_services(
+    config: NodeConfig,
+    storage: Storage,
+    loop: NodeLoop,
+    loader: AnalysedLoader,
+    store: ObjectStore | None,
+    export: SpanExport | None,
+) -> Services:
+    """Attach the helpers to the loop. store: holds the archive. export: receives the spans of traces."""
+    code = CodeAnalysis(loop, loader, NativeCode(storage.path / "native"))
+    archiver = loop.core.archiver
+    archiving = archive_reads = tracing = None
+    if store is not None and archiver is not None:
+        from cluster.node.archive_reads import ArchiveReads
+        from cluster.node.archiving import Archiving
+
+        archiving = Archiving(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
+        archive_reads = ArchiveReads(loop, archiver, archiving.store)
+    if export is not None:
+        from cluster.node.tracing import Tracing
+
+        loop.core.traces.since_ms = wall_ms()
+        tracing = Tracing(config, loop.core.traces, random.Random(), export)
+        loop.on_turn.append(tracing.flush)
+    return Services(code, archiving, archive_reads, tracing)

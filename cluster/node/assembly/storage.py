@@ -1,0 +1,57 @@
+"""Builds the part of a node that lives in its data directory."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cluster.node.guard import Guard
+from cluster.node.membership.bootstrap import (
+    Bootstrap,
+)
+from cluster.node.membership.cluster_file import ClusterFile
+from cluster.node.poison import PageMarker, Watchdog
+from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
+from cluster.node.resource_usage import ResourceUsage, measure
+from cluster.node.stuck_reads import StuckReads
+from cluster.storage.rocks import RocksEngine
+
+if TYPE_CHECKING:
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """An open data directory, and the files that record how the previous process ended.
+
+    cluster_file: as it was at startup. generation: the number of this boot, which is already durable.
+    """
+
+    path: Path
+    cluster_file: ClusterFile
+    generation: int
+    engine: RocksEngine
+    power: PowerLossDetector
+    marker: PageMarker
+    watchdog: Watchdog
+    stuck_reads: StuckReads
+
+    @property
+    def cluster_id(self) -> bytes:
+        return self.cluster_file.cluster_id
+
+    def measure(self) -> ResourceUsage:
+        """The node's current disk and memory usage."""
+        return measure(str(self.path), self.engine.reserved_bytes)
+
+
+def build_storage(opened: Bootstrap, guard: Guard) -> Storage:
+    """Read how the previous process ended, and record that this one is running."""
+    config, generation = opened.config, opened.identity.boot_generation
+    path = Path(config.data_dir)
+    power = PowerLossDetector(path, generation, kernel_boot_id())
+    marker = PageMarker(path, config.poison_hook, config.halt_hook)
+    watchdog = Watchdog(marker, config.watchdog_ms)
+    stuck_reads = StuckReads(path, guard, was_stuck=marker.was_stuck)
+    return Storage(path, opened.cluster_file, generation, opened.engine, power, marker, watchdog, stuck_reads)

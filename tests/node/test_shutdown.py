@@ -1,0 +1,110 @@
+"""The order in which a node stops, and what it guarantees when its start or its shutdown fails."""
+
+from __future__ import annotations
+
+import gc
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.errors import Unavailable
+from cluster.gateway.http_server import HttpGateway, HttpServer
+from cluster.gateway.server import Gateway
+from cluster.local.ports import choose_ports
+from cluster.node.code_analysis import CodeAnalysis
+from cluster.node.guard import Guard
+from cluster.node.loop import NodeLoop
+from cluster.node.membership.gossip import NodeGossip
+from cluster.node.node import Node
+from cluster.node.poison import PageMarker, Watchdog
+from cluster.node.power_loss import PowerLossDetector
+from cluster.node.stuck_reads import StuckReads
+from cluster.storage.rocks import RocksEngine
+from cluster.transport.tcp import TcpPeerTransport
+from tests.node.membership.test_bootstrap import configured
+
+pytestmark = pytest.mark.slow
+
+Step = tuple[type, str]
+
+HTTP: list[Step] = [(HttpGateway, "stop"), (HttpServer, "stop")]
+"""The HTTP gateway, then the metrics server."""
+CLIENTS: list[Step] = [(Gateway, "stop"), (NodeGossip, "stop")]
+PEERS: list[Step] = [(CodeAnalysis, "stop"), (NodeLoop, "stop"), (TcpPeerTransport, "stop"), (Watchdog, "stop")]
+MARK_CLEAN: list[Step] = [(PowerLossDetector, "stopped")]
+FILES: list[Step] = [(RocksEngine, "close"), (Guard, "uninstall"), (StuckReads, "close"), (PageMarker, "close")]
+EVERYTHING = HTTP + CLIENTS + PEERS + MARK_CLEAN + FILES
+
+
+@pytest.fixture
+def steps(monkeypatch: pytest.MonkeyPatch) -> list[Step]:
+    """The shutdown steps that have been called, in order."""
+    called: list[Step] = []
+
+    def record(owner: type, name: str) -> None:
+        original = getattr(owner, name)
+
+        def step(part: object) -> Any:
+            called.append((owner, name))
+            return original(part)
+
+        monkeypatch.setattr(owner, name, step)
+
+    for owner, name in set(EVERYTHING):
+        record(owner, name)
+    return called
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Node:
+    *ports, http, metrics = choose_ports(1, 5)[0]
+    return Node(configured(tmp_path / "n1", "n1", tuple(ports), init="on", http_port=http, metrics_port=metrics))
+
+
+async def refuse(part: object) -> None:
+    raise Unavailable("refused by the test")
+
+
+async def test_a_node_stops_serving_before_it_saves_and_closes(node: Node, steps: list[Step]) -> None:
+    await node.start()
+    steps.clear()
+    await node.stop()
+    assert steps == EVERYTHING
+
+
+@pytest.mark.parametrize(
+    ("failing", "expected"),
+    [(NodeGossip, PEERS + FILES), (HttpGateway, HTTP + CLIENTS + PEERS + FILES)],
+    ids=["gossip", "http"],
+)
+async def test_after_a_failed_start_stop_releases_everything_and_marks_nothing_clean(
+    node: Node, steps: list[Step], monkeypatch: pytest.MonkeyPatch, failing: type, expected: list[Step]
+) -> None:
+    monkeypatch.setattr(failing, "start", refuse)
+    with pytest.raises(Unavailable):
+        await node.start()
+    steps.clear()
+    await node.stop()
+    assert steps == expected
+
+
+async def test_a_step_that_fails_ends_the_shutdown(node: Node, steps: list[Step], monkeypatch: pytest.MonkeyPatch) -> None:
+    stop = Watchdog.stop
+
+    def stop_and_fail(watchdog: Watchdog) -> None:
+        stop(watchdog)
+        raise Unavailable("refused by the test")
+
+    monkeypatch.setattr(Watchdog, "stop", stop_and_fail)
+    await node.start()
+    steps.clear()
+    try:
+        with pytest.raises(Unavailable):
+            await node.stop()
+        assert steps == HTTP + CLIENTS + PEERS
+    finally:
+        node.storage.engine.close()
+        node.storage.stuck_reads.close()
+        node.storage.marker.close()
+        gc.enable()
