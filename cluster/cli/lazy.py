@@ -114,6 +114,8 @@ def lazily(places: Places, other_names: Mapping[str, str] = MappingProxyType({})
     """
 
     class LazyGroup(TyperGroup):
+        """A Typer command group that imports each command on first use and resolves aliases."""
+
         def __init__(self, **attributes: Any) -> None:
             super().__init__(**attributes)
             self.commands = _Commands(places)  # type: ignore[assignment]

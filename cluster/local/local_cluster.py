@@ -124,6 +124,8 @@ class LocalNode:
 
 @dataclass(slots=True)
 class _Registry:
+    """The contents of cluster.json: the nodes of a local cluster and their shared settings."""
+
     format: int
     shards: int
     settings: dict[str, str | int]

@@ -180,7 +180,7 @@ def test_a_full_disk_leaves_nothing_in_the_way_of_the_next_try(tmp_path: Path, m
 def test_only_the_counter_is_there_in_other_languages(tmp_path: Path) -> None:
     refused = called("new", "duel", "--template", "game", "--lang", "c", cwd=tmp_path)
     assert refused.code == 2
-    assert "there is no game in c" in refused.err
+    assert "game is not available in c" in refused.err
     assert list(tmp_path.iterdir()) == []
 
 
