@@ -178,7 +178,7 @@ def test_a_file_that_is_uploaded_while_others_are_asked_for_it_is_not_missed() -
     hash, data = hung(client)
     store.run(1_000)
     node = world.leader("wall", "album")
-    files, receipts, batch = node.core.files, node.core._files.receipts, node.core._turn.batch
+    files, receipts, batch = node.core.files, node.core._files.fetcher, node.core._turn.batch
     files.found_damaged(hash, batch)
     receipts.tick(world.now_ms)
     lacks = PartReply(hash, 0, 0, b"")

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.core.config import CoreConfig
-from cluster.core.files import reconciler as file_keeping
+from cluster.core.files import reconciler as file_reconciler
 from cluster.core.lanes import Lane
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
 from cluster.ids import DocumentId, NodeId
@@ -215,7 +215,7 @@ def test_the_parts_of_a_file_go_although_its_note_is_damaged(crashes: bool, monk
     node.engine.corrupt(Family.BUNDLES, keys.file_whole(sent["hash"]), b"rotten")
     with monkeypatch.context() as patch:
         if crashes:
-            patch.setattr(file_keeping.Keeping, "_erase_orphans", lambda reconciler: iter(()))
+            patch.setattr(file_reconciler.FileReconciler, "_erase_orphans", lambda reconciler: iter(()))
         later(world, HOLD_MS)
     if crashes:
         node.engine.sync()
@@ -234,7 +234,7 @@ def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> Non
     world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
     node, other = world.others(leader)
     node.core.files.found_damaged(hash, node.core._turn.batch)
-    receipts = node.core._files.receipts._open
+    receipts = node.core._files.fetcher._open
     world.run_until(lambda: hash in receipts and receipts[hash].number == 1)
     node.receive(receipts[hash].source, Lane.BULK, PartReply(hash, 1, sent["size"], film(1)[PART_BYTES:]))
     node.receive(other.name, Lane.RAFT, PartRequest(hash, 1))
@@ -419,7 +419,7 @@ def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> Non
 
 def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that was reading the names of the old records went on where it was, and never fetched the files before that."""
-    monkeypatch.setattr(file_keeping, "ROWS_AT_ONCE", 1)
+    monkeypatch.setattr(file_reconciler, "ROWS_AT_ONCE", 1)
     world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
     first, second = sorted([film(1), film(2)], key=lambda data: hashlib.sha256(data).digest())
     hang(client, "wall", "b", uploaded(client, "wall", second))
@@ -544,7 +544,7 @@ def test_a_file_that_only_a_lost_node_may_have_does_not_keep_its_replica_there()
 
 def before_a_move(monkeypatch: pytest.MonkeyPatch) -> tuple[World, dict[str, Any], SimulatedNode, SimulatedNode, SimulatedNode]:
     """Four nodes and a file that a document names. Returns also its leader, a follower, and the node without a replica."""
-    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    monkeypatch.setattr(file_reconciler, "LOOK_MS", 500.0)
     world, client, sent = with_upload(nodes=4, core=CoreConfig(uploads_kept_ms=1_000))
     hang(client, "wall", "a", sent)
     world.run(3_000)
@@ -555,10 +555,10 @@ def before_a_move(monkeypatch: pytest.MonkeyPatch) -> tuple[World, dict[str, Any
 
 def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     """It asked for ever. If the file came after all, it stayed there, also when its document was erased."""
-    monkeypatch.setattr(file_keeping, "LEFT_MS", 1_000.0)
+    monkeypatch.setattr(file_reconciler, "LEFT_MS", 1_000.0)
     world, sent, leader, leaving, joining = before_a_move(monkeypatch)
     shard = world.shard_of("wall", "album")
-    leaving.core._files.receipts._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
+    leaving.core._files.fetcher._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
     leaving.core.files.note_damaged(sent["hash"])
     world.run_until(
         lambda: leader.core.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
@@ -571,7 +571,7 @@ def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch:
 
 def with_saved_name(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Client, str]:
     """A cluster whose stored records name a file, which no promise keeps any more. Returns the hash last."""
-    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    monkeypatch.setattr(file_reconciler, "LOOK_MS", 500.0)
     world, client, sent = with_upload(shards=1, core=CoreConfig(uploads_kept_ms=1_000))
     hang(client, "wall", "a", sent)
     world.run(3_000)
@@ -591,7 +591,7 @@ def leave_often(world: World, node: SimulatedNode, times: int) -> None:
 
 def left_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, dict[str, Any]]:
     """A node that keeps files for two seconds after their replica, and a file whose replica has just left it."""
-    monkeypatch.setattr(file_keeping, "LEFT_MS", 2_000.0)
+    monkeypatch.setattr(file_reconciler, "LEFT_MS", 2_000.0)
     world, sent, leader, leaving, joining = before_a_move(monkeypatch)
     shard = world.shard_of("wall", "album")
     leave_often(world, leaving, 3)
@@ -621,8 +621,8 @@ def test_a_file_that_was_left_behind_has_its_time_again_when_it_was_named_since(
 @pytest.mark.parametrize("ends", ["before", "after"])
 def test_a_file_stays_behind_whose_promise_ends_when_its_replica_leaves(monkeypatch: pytest.MonkeyPatch, ends: str) -> None:
     """It went with the next look, and may have been the last copy."""
-    monkeypatch.setattr(file_keeping, "LOOK_MS", 1_000.0)
-    monkeypatch.setattr(file_keeping, "LEFT_MS", 8_000.0)
+    monkeypatch.setattr(file_reconciler, "LOOK_MS", 1_000.0)
+    monkeypatch.setattr(file_reconciler, "LEFT_MS", 8_000.0)
     world, client, sent = with_upload(nodes=4, core=CoreConfig(uploads_kept_ms=2_000))
     hang(client, "wall", "a", sent)
     shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
@@ -757,7 +757,7 @@ def test_a_promise_for_a_copy_is_renewed_by_all_voters() -> None:
 
 def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only a leader with the same promise had the later entry appended. The bytes stayed, and counted against the uploader."""
-    monkeypatch.setattr(file_keeping, "LOOK_MS", 500.0)
+    monkeypatch.setattr(file_reconciler, "LOOK_MS", 500.0)
     world, _ = opened(core=CoreConfig(uploads_kept_ms=5_000))
     shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
     away = world.others(leader)[0]
@@ -783,6 +783,6 @@ def test_a_safe_upload_is_not_lost_because_the_next_leader_had_looked_for_it_too
     world.run_until(lambda: late.core.replicas[world.shard_of("wall", "album")].request_tracker.led_term is not None)
     leader.crash()
     late.core.files.found_damaged(sent["hash"], late.core._turn.batch)
-    late.core._files.receipts._paused[sent["hash"]] = world.now_ms + 5_000
+    late.core._files.fetcher._paused[sent["hash"]] = world.now_ms + 5_000
     late.core.files.lacked_by[sent["hash"]] = {late.name, other.name}  # the other one has got it since
     assert hang(world.client(late.name), "wall", "a", sent).failure is None

@@ -106,8 +106,10 @@ def grant(who: str, role: str, space: str = "", authority: str = "") -> Row:
     return {"principal": who, "role": role, "space": space, "authority": authority, "reason": "on call"}
 
 
-async def test_a_new_token_counts_right_after_the_old_ones_were_revoked() -> None:
+async def test_a_new_token_counts_right_after_the_old_ones_were_revoked(monkeypatch) -> None:
     node = Node()
+    # The fake cluster's clock stands still, so a token that was stamped by the real clock could postdate its revocation.
+    monkeypatch.setattr(access, "time", SimpleNamespace(time=lambda: node.cluster.now_ms / 1000))
     await node.add()
     identity = TokenIdentity(
         TokenVerifier([KEY.public_key()], "c1"), lambda: node.cluster.access, signer=TokenSigner(KEY, "c1")

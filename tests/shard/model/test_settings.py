@@ -43,7 +43,7 @@ def test_values_are_read_as_people_write_them(name: str, written: str, value: ob
         ("http_origins", '{"https://app.example": 1}', "http[s]://host"),
         ("http_origins", f'"{",".join(f"https://{number}.example" for number in range(33))}"', "at most 32"),
         ("step_max", "5000", "did you mean steps_max"),
-        ("colour", "5000", "there are steps_max"),
+        ("colour", "5000", "the settings are steps_max"),
     ],
 )
 def test_whatever_else_is_refused_with_what_would_be_legal(name: str, written: str, told: str) -> None:
