@@ -1,39 +1,39 @@
-"""The Python client of a cluster. Applications begin with `connect`.
+"""The Python client for a Moot cluster. The entry point is `connect`.
 
-    client.py       `connect`, `Client`, `Document`: the calls of applications
-    sync.py         the same for code without asyncio. make_sync.py makes it
-    blocking.py     what it runs on: an event loop in a thread
-    watch.py        `Watch`: follows a document and keeps its view
-    pages.py        asks a window for the next page of its table
-    additions.py    merges what is added to a tally
-    uploads.py      sends large files in parts
-    editor.py       `TextEditor`: edits a text together with others
-    local_text.py   the local copy of that text, with edits that the document does not have yet
-    asks.py         `Asks`: work that documents give to people and services
-    working.py      runs functions that answer what documents ask
-    handle.py       `Handle`: the base class of generated typed clients
-    connection.py   the stream of the session: opens it, reads, writes, and opens it again at another gateway
-    users.py        the other users for whom a client acts
-    lines.py        the HTTP/2 connections that all of them share
-    user_calls.py   one stream for all users on a connection
-    openings.py     lets few streams open at the same time
-    own_loop.py     refuses use from another event loop or thread
-    channel.py      opens channels to gateways
-    proxies.py      finds the proxy for an address
-    redirects.py    moves the session to another gateway, when its own one says so or all have failed
-    pulses.py       knows when a gateway last said something to anybody in this process
-    second_gateway.py  finds another one beside a gateway that says nothing
-    codec.py        converts between frames of the session and protobuf messages
-    failures.py     converts errors of the protocol to exceptions
-    conversion.py   converts JSON to the types of a generated client
-    credentials.py  proves who the client is, and knows the gateways' certificate authority
-    renewal.py      renews the token of open streams in time
-    traces.py       passes on the traces of applications that use OpenTelemetry
-    handshake.py    finds out why a TLS connection does not open
-    context_file.py a file that says how to reach a cluster, with a proof of who the client is
-    contexts.py     the contexts that a user has saved
+    client.py          the public API: `connect`, `Client` and `Document`
+    make_sync.py       generates sync.py, the synchronous version of this API
+    blocking.py        the background event loop on which the synchronous client runs
+    watch.py           `Watch`: a subscription that keeps a document's view up to date
+    pages.py           pagination of table windows
+    additions.py       coalesces increments to a tally
+    uploads.py         uploads large files in chunks
+    editor.py          `TextEditor`: collaborative text editing
+    local_text.py      the editor's local copy of a text, including unacknowledged edits
+    asks.py            `Asks`: receives the requests that documents address to users and workers
+    working.py         runs worker functions that answer asks
+    handle.py          `Handle`: the base class of generated typed clients
+    connection.py      drives the session's stream, and fails over between gateways
+    users.py           sessions for the other users that a client acts as
+    lines.py           the pool of HTTP/2 connections that these sessions share
+    user_calls.py      multiplexes the sessions on a connection over one stream
+    openings.py        limits concurrent connection attempts
+    own_loop.py        rejects use from another event loop or thread
+    channel.py         opens gRPC channels to gateways
+    proxies.py         selects the proxy for an address
+    redirects.py       switches gateways after a redirect, or when all configured ones have failed
+    pulses.py          shares gateway liveness among the clients of an event loop
+    second_gateway.py  probes other gateways while the current one is unresponsive
+    codec.py           converts between session frames and protobuf messages
+    failures.py        converts protocol errors to exceptions
+    conversion.py      converts JSON to the types of a generated client
+    credentials.py     client authentication and TLS configuration
+    renewal.py         refreshes the token of open streams before it expires
+    traces.py          propagates OpenTelemetry trace context
+    handshake.py       diagnoses failed TLS handshakes
+    context_file.py    the context file: a cluster's addresses and the client's credentials
+    contexts.py        a user's saved contexts
 
-Numbering, resending and resuming of operations are decided in `cluster.session.client`, which does no input or output.
+Sequencing, retries and resumption are implemented without I/O in `cluster.session.client`.
 """
 
 from cluster.client.asks import Ask, Asks

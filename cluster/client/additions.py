@@ -1,9 +1,9 @@
-"""Merges what a program adds to a tally: while one sum is on its way, everything else waits and becomes the next one.
+"""Client-side coalescing of tally increments: while one sum is in flight, further increments accumulate into the next.
 
-So a program may add a hundred thousand times a second, and the document gets one message for each round trip.
+An application can increment a tally a hundred thousand times per second, yet the document receives one message per round trip.
 
-Invariant: each sum is one message of the session, which repeats it until it has run once. So what is acknowledged counts
-exactly once, also if the gateway or the leader was lost meanwhile.
+Invariant: each sum is one session message, which is retried until it has executed. An acknowledged increment therefore counts
+exactly once, even if the gateway or the leader fails.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ AnswerT = TypeVar("AnswerT")
 
 
 class _Sum(Generic[AnswerT]):
-    """One message: what it adds, and what comes of it. answer: the same for whoever has added to it."""
+    """A batch of tally increments that is sent as one message.
+
+    answer: the pending result, shared by all callers that contributed to the batch.
+    """
 
     __slots__ = ("amount", "answer", "reply")
 
@@ -32,10 +35,11 @@ class _Sum(Generic[AnswerT]):
 
 
 class Additions(Generic[AnswerT]):
-    """What is added to one tally of one document, until all of it is answered.
+    """A coalescer for the pending increments to one tally of one document.
 
-    send: sends a sum to the document. answer: makes of its reply what the application gets. done: called when nothing waits any
-    more.
+    send: sends a sum to the document.
+    answer: wraps the future of a reply in the object that the application receives.
+    done: called when no increments remain.
     """
 
     __slots__ = ("_answer", "_done", "_loop", "_send", "_waiting")
@@ -51,12 +55,12 @@ class Additions(Generic[AnswerT]):
         self._done = done
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Sum[AnswerT]] = deque()
-        self._loop.call_soon(self._next)  # with everything that is added in this turn of the event loop
+        self._loop.call_soon(self._next)  # deferred, to batch all increments of this event loop iteration
 
     def add(self, amount: int) -> AnswerT:
-        """Add to the sum that is sent next. Returns its answer. Raises InvalidPayload."""
+        """Add to the next sum to be sent, and return its pending result. Raises InvalidPayload."""
         if type(amount) is not int or not 1 <= amount <= ADDED_MAX:
-            raise InvalidPayload(f"an addition is an int from 1 to {ADDED_MAX}, not {amount!r:.40}", field="by")
+            raise InvalidPayload(f"an increment must be an int from 1 to {ADDED_MAX}, not {amount!r:.40}", field="by")
         waiting = self._waiting
         if not waiting or waiting[-1].amount > ADDED_MAX - amount:
             reply = self._loop.create_future()

@@ -1,11 +1,11 @@
-"""Asks: requests of documents to people and services. A client gets the asks that are addressed to its principal.
+"""The client API for asks, which are requests from documents to users and workers. A client receives those for its principal.
 
     async for ask in client.asks("shop", take=8):
         receipt = await charge(ask.request, idempotency_key=ask.id)
         await ask.answer(receipt)
 
-Each ask is delivered at least once. After a lost connection, the end of its lease, or a change of leaders it may be delivered
-again, to this client or another. Its id stays the same. Use the id to make sure that work is done only once.
+Delivery is at least once. After a disconnect, a lease expiry or a leader change, an ask may be redelivered to this or another
+client. Its ID stays the same, so use the ID as an idempotency key.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from cluster.v1 import documents_pb2 as wire
 METHOD: Final = "/cluster.v1.DocumentService/Work"
 RETRY_S: Final = 0.05
 AFTER_MAX: Final = timedelta(hours=1)
-"""Gateways postpone an ask by no longer time."""
+"""The longest redelivery delay that gateways accept."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _decode = msgspec.json.decode
@@ -40,11 +40,16 @@ Reply = Callable[[str, str, str, Any], Awaitable[Any]]
 
 
 class Ask:
-    """One ask that this client has under a lease.
+    """A request from a document, leased to this client.
 
-    document: the document that asks. id: the same at each delivery. request: the decoded request. handler: the handler that
-    gets the answer. deadline: when the ask ends without an answer. attempt: how often it was delivered, as far as the shard's
-    leader knows. age: how long ago that was done first. traceparent: of the command that asks, if its trace is recorded.
+    document: the document that issued the ask.
+    id: the ask's ID, which is the same on every delivery.
+    request: the decoded request.
+    handler: the handler that receives the answer.
+    deadline: when the ask expires if it is not answered.
+    attempt: the number of deliveries, as counted by the shard's current leader.
+    age: the time since the first delivery known to that leader.
+    traceparent: the trace context of the command that issued the ask, if it was traced.
     """
 
     __slots__ = (
@@ -75,16 +80,16 @@ class Ask:
         self._finish = finish
 
     async def answer(self, value: Any) -> bool:
-        """Answer the ask. Returns False if it was answered before, or its time is up.
+        """Answer the ask. Returns False if it was already answered or has expired.
 
-        That is not an error, because an ask may be delivered twice. Raises what else Client.answer raises. After a refusal of
-        the handler you may try another answer.
+        That is not an error, because an ask may be delivered more than once. Otherwise raises the same errors as Client.answer.
+        If the handler refuses the answer, you may try another.
         """
         return await self._reply(self._answer, value)
 
     async def refuse(self, reason: str) -> bool:
-        """End the ask, because there will be no answer. The document's handler gets an empty Maybe, and the reason as
-        `ctx.refused`. Returns False if it was closed before. Raises what Client.refuse raises.
+        """Close the ask without answering it. The handler receives an empty Maybe, with the reason in `ctx.refused`. Returns
+        False if the ask was already closed. Raises the same errors as Client.refuse.
         """
         return await self._reply(self._refuse, reason)
 
@@ -95,13 +100,13 @@ class Ask:
             self._finish(self, 0)
             return False
         except DocumentDeleted:
-            self._finish(self, 0)  # or it would take the place of another ask for good
+            self._finish(self, 0)  # otherwise it would occupy a slot permanently
             raise
         self._finish(self, 0)
         return True
 
     def release(self, after: timedelta = timedelta()) -> None:
-        """Give the ask back without an answer. Somebody may get it at once, or after a time of at most an hour."""
+        """Release the ask unanswered, so that it can be redelivered immediately or after a delay of up to one hour."""
         self._finish(self, min(max(after, timedelta()), AFTER_MAX) // timedelta(milliseconds=1))
 
     def __repr__(self) -> str:
@@ -109,7 +114,7 @@ class Ask:
 
 
 class Asks:
-    """The asks of one space, for `async for`. It ends with the client, or when the loop is left."""
+    """A stream of the asks in one space, for use with `async for`. It ends when the client closes or the loop exits."""
 
     def __init__(
         self,
@@ -129,8 +134,8 @@ class Asks:
         self._opening.open.take = take
         self._opening.open.undoes = undoes
         self._opening.open.lease_ms = lease // timedelta(milliseconds=1)
-        self._finished: list[tuple[Ask, int]] = []  # with the milliseconds after which somebody may have it again
-        self._postpones = False  # whether the gateway takes them; else the ask stays here meanwhile
+        self._finished: list[tuple[Ask, int]] = []  # each with its redelivery delay in milliseconds
+        self._postpones = False  # whether the gateway supports delays; if not, the client holds the ask meanwhile
         self._newer_token = ""
         self._news = asyncio.Event()
 
@@ -147,7 +152,7 @@ class Asks:
         self._news.set()
 
     async def __aiter__(self) -> AsyncGenerator[Ask, None]:
-        """Continue at another gateway when a stream breaks. Raises the error if the cluster refuses the request."""
+        """Yield asks, reconnecting when a stream breaks. Raises the error if the cluster rejects the request."""
         renewed = False
         while True:
             line = self._connection.further_line()
@@ -174,7 +179,7 @@ class Asks:
             await asyncio.sleep(RETRY_S)
 
     async def _stream(self, channel: Http2Channel, metadata: Metadata) -> AsyncGenerator[Ask, None]:
-        """The asks of one stream. Asks that were finished on an earlier stream are not reported on this one."""
+        """Yield the asks of one stream. Asks that were finished on an earlier stream are not reported on this one."""
         self._finished, self._newer_token, self._postpones = [], "", False
         call = channel.stream(METHOD, wire.WorkRequest.SerializeToString, wire.WorkResponse.FromString, metadata)
         teller: asyncio.Task[None] | None = None
@@ -199,7 +204,7 @@ class Asks:
             call.cancel()
 
     async def _tell(self, call: StreamCall) -> None:
-        """Tell the gateway which asks are finished, so that it delivers more, and newer tokens."""
+        """Send refreshed tokens to the gateway, and report finished asks so that it delivers more."""
         while True:
             await self._news.wait()
             self._news.clear()

@@ -1,10 +1,9 @@
-"""Runs clients for code without asyncio: in one event loop, which has a thread of its own. See `cluster.sync`.
+"""The runtime of the synchronous client (`cluster.sync`): one asyncio event loop on a background thread.
 
-- Any thread may use a client, also several at a time.
-- Ctrl-C ends the wait, and not what was sent.
-- A client that nobody has any more is closed, and so are all when the interpreter ends. Watches and listings that were left
-  early end too.
-- A process that was forked has clients of its own. Those of the other process raise ForkedProcess there.
+- Clients are thread-safe.
+- Ctrl-C interrupts the wait, but does not cancel an operation that was already sent.
+- A client is closed when it is garbage-collected or the interpreter exits. Abandoned watches and listings are closed too.
+- A forked process must open its own clients. Using one inherited from the parent raises ForkedProcess.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from cluster.client.channel import check_process, generation
 from cluster.client.own_loop import WrongLoop
 
 ENDING_S: Final = 2.0
-"""How long the interpreter waits at its end for clients that are still open."""
+"""How long the interpreter waits at exit for open clients to close."""
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -33,14 +32,14 @@ StepT = TypeVar("StepT")
 
 
 class Background:
-    """An event loop in a thread of its own."""
+    """An asyncio event loop on a background thread, which runs all synchronous clients of a process."""
 
     def __init__(self) -> None:
         self._generation = generation()
         self._loop = asyncio.new_event_loop()
         self._open: set[AbstractAsyncContextManager[Any]] = set()
         self._ending: set[asyncio.Future[Any]] = set()
-        """Tasks that nobody waits for. The event loop alone would not keep them."""
+        """Strong references to fire-and-forget tasks, which the event loop references only weakly."""
         self._thread = threading.Thread(target=self._run, name="moot-client", daemon=True)
         self._thread.start()
 
@@ -57,9 +56,9 @@ class Background:
         self._loop.close()
 
     def wait(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
-        """Run a coroutine in the loop, and wait for it. If the wait ends early, so does the coroutine.
+        """Run a coroutine on the loop and block until it finishes. If the wait is interrupted, the coroutine is cancelled.
 
-        Raises TimeoutError, ForkedProcess, or WrongLoop in the thread of the loop.
+        Raises TimeoutError, ForkedProcess, or WrongLoop if called from the loop's own thread.
         """
         try:
             self._check()
@@ -75,16 +74,16 @@ class Background:
 
     @property
     def is_forked(self) -> bool:
-        """Whether this is another process, which was forked later."""
+        """Whether the process has been forked since this loop was created."""
         return self._generation != generation()
 
     def _check(self) -> None:
         check_process(self._generation)
         if threading.get_ident() == self._thread.ident:
-            raise WrongLoop("a function that the client itself has called cannot wait for the client")
+            raise WrongLoop("cannot make a blocking call from a callback that runs on the client's event loop")
 
     def later(self, begin: Callable[[], Coroutine[Any, Any, Any]]) -> None:
-        """Run a coroutine, and do not wait. The garbage collector calls this, in any thread and at any time."""
+        """Schedule a coroutine without waiting. The garbage collector may call this from any thread at any time."""
 
         def run() -> None:
             task = asyncio.ensure_future(begin())
@@ -92,23 +91,23 @@ class Background:
             task.add_done_callback(self._ending.discard)
 
         if not self.is_forked:
-            with contextlib.suppress(RuntimeError):  # the loop has ended
+            with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(run)
 
     async def enter(self, opening: AbstractAsyncContextManager[T]) -> T:
-        """Open a client. It ends with the interpreter, if not before."""
+        """Open a client, and register it to be closed at interpreter exit."""
         opened = await opening.__aenter__()
         self._open.add(opening)
         return opened
 
     async def leave(self, opening: AbstractAsyncContextManager[Any]) -> None:
-        """Close a client, unless that has happened."""
+        """Close a client if it is still open."""
         if opening in self._open:
             self._open.remove(opening)
             await opening.__aexit__(None, None, None)
 
     def end(self) -> None:
-        """Close all clients, and end the thread."""
+        """Close all clients and stop the thread."""
 
         async def close_all() -> None:
             await asyncio.gather(*map(self.leave, list(self._open)), return_exceptions=True)
@@ -120,19 +119,22 @@ class Background:
 
 
 class _Process:
-    """What this process has. lock: held while the background begins."""
+    """The process-wide holder of the background event loop.
+
+    lock: guards the creation of the loop.
+    """
 
     background: Background | None = None
     lock = threading.Lock()
 
 
 def _forget() -> None:
-    """This process was forked: the thread is in the other one, and somebody there may hold the lock."""
+    """Reset the state after a fork: the loop's thread exists only in the parent, and the inherited lock may be held."""
     _Process.background, _Process.lock = None, threading.Lock()
 
 
 def _end() -> None:
-    """The interpreter ends. Functions of the application that run at its end may still use clients, because they come first."""
+    """Shut down at interpreter exit. The application's exit handlers run first, so they can still use clients."""
     if _Process.background is not None:
         _Process.background.end()
 
@@ -143,7 +145,7 @@ atexit.register(_end)
 
 
 def background() -> Background:
-    """That of this process. It begins with the first client."""
+    """Return this process's background loop, starting it on first use."""
     with _Process.lock:
         if _Process.background is None:
             _Process.background = Background()
@@ -151,7 +153,7 @@ def background() -> Background:
 
 
 class Opened:
-    """An open client. It is closed when nobody has it any more, or anything that was made with it."""
+    """The owner of an open client, which closes it once neither the client nor any object derived from it is referenced."""
 
     def __init__(self, background: Background, opening: AbstractAsyncContextManager[Any], client: object) -> None:
         self.background = background
@@ -160,19 +162,22 @@ class Opened:
         weakref.finalize(self, background.later, lambda: background.leave(opening)).atexit = False
 
     def close(self) -> None:
-        """Close it now."""
+        """Close the client immediately."""
         self.background.wait(self.background.leave(self._opening))
 
 
 def opened(opening: AbstractAsyncContextManager[T]) -> tuple[T, Opened]:
-    """Open a client for asyncio."""
+    """Open an asyncio client on the background loop."""
     own = background()
     client = own.wait(own.enter(opening))
     return client, Opened(own, opening, client)
 
 
 class Blocking(Generic[InnerT]):
-    """Something of a client, whose methods wait. inner: the same for asyncio."""
+    """The base class of synchronous wrappers around the asyncio client's objects.
+
+    inner: the wrapped object.
+    """
 
     __slots__ = ("__weakref__", "_inner", "_opened")
 
@@ -195,7 +200,7 @@ class Blocking(Generic[InnerT]):
         return self._wait(call())
 
     def _iterate(self, source: AsyncIterator[T]) -> Iterator[T]:
-        """The same for `for`. When the loop is left early, the source ends."""
+        """Adapt an async iterator to a blocking one. The source is closed if the caller stops early."""
         over: Any = object()
 
         async def step() -> T:
@@ -210,12 +215,15 @@ class Blocking(Generic[InnerT]):
 
 
 class BlockingClient(Blocking[InnerT], Generic[InnerT]):
-    """A client, which can be closed."""
+    """The base class of the synchronous client, which adds `close` and the context manager protocol."""
 
     __slots__ = ()
 
     def close(self) -> None:
-        """End the session. Open operations fail, and watches end. A client for another user ends with the one that made it."""
+        """End the session and its watches, and fail pending operations.
+
+        A client from `acting_as` closes only with its parent.
+        """
         if self._inner is self._opened.client and not self._opened.background.is_forked:
             self._opened.close()
 
@@ -227,12 +235,12 @@ class BlockingClient(Blocking[InnerT], Generic[InnerT]):
 
 
 class BlockingAnswer(Blocking[InnerT], Generic[InnerT, T]):
-    """Something that comes later."""
+    """A synchronous wrapper around an awaitable result."""
 
     __slots__ = ()
 
     def result(self, timeout: float | None = None) -> T:
-        """Wait for it. timeout: seconds; then TimeoutError is raised, and you can ask again."""
+        """Wait for the result. Raises TimeoutError after `timeout` seconds, after which you can wait again."""
 
         async def answer() -> T:
             return await self._inner  # type: ignore[misc, no-any-return]
@@ -241,7 +249,7 @@ class BlockingAnswer(Blocking[InnerT], Generic[InnerT, T]):
 
 
 class BlockingContext(Blocking[InnerT], Generic[InnerT]):
-    """Something for `with`."""
+    """A synchronous wrapper around an async context manager."""
 
     __slots__ = ()
 
@@ -254,7 +262,7 @@ class BlockingContext(Blocking[InnerT], Generic[InnerT]):
 
 
 class BlockingSteps(BlockingContext[InnerT], Generic[InnerT, StepT]):
-    """Something that goes on, for `for` and `with`. It ends when nobody has it any more."""
+    """A synchronous wrapper around a subscription, usable with `for` and `with`. It is closed when garbage-collected."""
 
     __slots__ = ()
 
@@ -273,11 +281,11 @@ class BlockingSteps(BlockingContext[InnerT], Generic[InnerT, StepT]):
         return self.next()
 
     def next(self, timeout: float | None = None) -> StepT:
-        """Wait for the next step. timeout: seconds; then TimeoutError is raised, and you can go on."""
+        """Wait for the next change. Raises TimeoutError after `timeout` seconds, after which you can wait again."""
         over: Any = object()
 
         async def step() -> Any:
-            async with asyncio.timeout(timeout):  # in the loop: the thread that waits could give up on a step that is taken
+            async with asyncio.timeout(timeout):  # a timeout in the calling thread could lose a consumed change
                 return await anext(self._inner, over)  # type: ignore[call-overload]
 
         found: StepT = self._wait(step())
@@ -286,5 +294,5 @@ class BlockingSteps(BlockingContext[InnerT], Generic[InnerT, StepT]):
         return found
 
     def close(self) -> None:
-        """End it. A running iteration ends."""
+        """Close the subscription, ending any iteration in progress."""
         self._call(self._inner.close)  # type: ignore[attr-defined]

@@ -1,7 +1,7 @@
-"""Opens channels to gateways: chooses the way, and refuses clients that another process has opened.
+"""Creation of gRPC channels to gateways, and detection of clients inherited across a fork.
 
-**Forks.** A process that was forked from one with an open client has a copy of its connections. If both used them, both would
-fail. So the new process may open clients of its own, and those of its parent raise ForkedProcess there.
+A forked process inherits its parent's connections, and using them from both processes would break both. The child can open its
+own clients, but using an inherited one raises ForkedProcess.
 """
 
 from __future__ import annotations
@@ -20,15 +20,18 @@ from cluster.http2.limits import OF_CLIENTS, Http2Limits
 PORT_MAX: Final = 65_535
 RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
 _RESOLVERS: Final = re.compile(r"dns:(//[^/]*/)?|ipv[46]:")
-"""What gRPC's libraries allow before an address. It changes nothing here."""
+"""The resolver prefixes that gRPC libraries allow in an address. This client ignores them."""
 
 
 class ForkedProcess(RejectedError):
-    """This process was forked from the one that has opened the client."""
+    """The client was opened before a fork and cannot be used in the child process."""
 
 
 class _Process:
-    """generation: how many forks lie between this process and the one that was started."""
+    """The process-wide fork counter.
+
+    generation: the number of forks between the original process and this one.
+    """
 
     generation = 0
 
@@ -37,28 +40,27 @@ def _count_fork() -> None:
     _Process.generation += 1
 
 
-if hasattr(os, "register_at_fork"):  # where processes can fork
+if hasattr(os, "register_at_fork"):  # only on platforms that support fork
     os.register_at_fork(after_in_child=_count_fork)
 
 
 def generation() -> int:
-    """Tells a forked process from its parent. What was opened in another generation belongs to the parent."""
+    """Return the fork generation of this process. An object from another generation belongs to an ancestor process."""
     return _Process.generation
 
 
 def check_process(opened_in: int) -> None:
-    """Raises ForkedProcess if this process was forked after `opened_in`, which `generation` returned."""
+    """Raise ForkedProcess if the process has been forked since `generation` returned `opened_in`."""
     if opened_in != _Process.generation:
         raise ForkedProcess(
-            "this process was forked from the one that has opened the client. Open another one here: a connection serves one "
-            "process"
+            "the client was opened before this process was forked, and connections cannot be shared; open a new client"
         )
 
 
 def open_channel(address: str, credentials: Credentials, limits: Http2Limits = OF_CLIENTS) -> Http2Channel:
-    """A channel to one gateway, with a connection of its own. It connects at the first call.
+    """Create a channel to a gateway, with a dedicated connection that opens on the first call.
 
-    Raises Unavailable for an address that cannot be one.
+    Raises Unavailable if the address is malformed.
     """
     address = _RESOLVERS.sub("", address, count=1)
     is_local = address.startswith(UNIX)
@@ -67,7 +69,7 @@ def open_channel(address: str, credentials: Credentials, limits: Http2Limits = O
     except ValueError as error:
         raise Unavailable(str(error)) from None
     if port > PORT_MAX:
-        raise Unavailable(f"{address} cannot be reached: ports end at {PORT_MAX}")
+        raise Unavailable(f"{address} is not a valid address: the port must be at most {PORT_MAX}")
     proxy = proxy_for(address, os.environ)
     return Http2Channel(
         address,

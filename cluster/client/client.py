@@ -1,4 +1,4 @@
-"""`connect`, `Client` and `Document`: the calls of applications. All operations use one session.
+"""The client's public API: `connect`, `Client` and `Document`. All operations of a client share one session.
 
     async with connect("127.0.0.1:7400", principal="alice@acme") as client:
         lobby = client.document("chat", "lobby")
@@ -8,8 +8,8 @@
             async for change in watch:
                 print(change.position, change.view)
 
-Every method returns, or raises an error of `cluster.errors`, which says whether state was changed (docs/errors.md). The client
-repeats an operation only where that is safe. A write is always repeated under the same session and sequence, so it runs once.
+A failed call raises an error from `cluster.errors`, which indicates whether state was changed (docs/errors.md). The client
+retries an operation only when that is safe. A retried write keeps its session and sequence number, so it executes once.
 """
 
 from __future__ import annotations
@@ -72,15 +72,15 @@ DOCUMENTS_SERVICE: Final = "cluster.v1.DocumentService"
 ADMIN_SERVICE: Final = "cluster.v1.AdminService"
 CALL_RETRY_MS: Final = 50
 ASK_CHARACTERS_MAX: Final = 128
-"""Of the id of an ask. Gateways take no longer ones."""
+"""The maximum length of an ask ID. Gateways reject longer IDs."""
 FEED_PAUSE_S: Final = 0.2
-"""A feed without news asks again after this time."""
+"""The polling interval of a feed that has no new changes."""
 
 Arguments = Mapping[str, Mapping[str, Any]]
-"""Arguments of views and windows: `{view: {parameter: value}, table: {"latest": rows}}`."""
+"""The arguments for views and table windows: `{view: {parameter: value}, table: {"latest": rows}}`."""
 
 Payload = Mapping[str, Any] | bytes | None
-"""Parameters of a handler: a mapping, or the bytes of a JSON object, or None for no parameters."""
+"""The parameters for a handler: a mapping, an encoded JSON object, or None for no parameters."""
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 _Written = wire.CreateResponse | wire.SendResponse | wire.AnswerResponse | wire.RefuseResponse
@@ -99,14 +99,14 @@ def _encode(value: Any) -> bytes:
 
 
 def _sent(value: object) -> object:
-    """The JSON form of a value that msgspec does not know."""
+    """Encode a value of a type that msgspec does not support."""
     if isinstance(value, Blob):
         return as_sent(value)
-    raise TypeError(f"{type(value).__name__} cannot be a parameter")
+    raise TypeError(f"{type(value).__name__} is not a supported parameter type")
 
 
 class Answer:
-    """The answer to an operation: the position of the document, and a value."""
+    """The result of an operation: the document's position and a value."""
 
     __slots__ = ("_reply",)
 
@@ -115,17 +115,17 @@ class Answer:
 
     @property
     def position(self) -> Position:
-        """The position after the command, or the position of the view."""
+        """The document's position after the command, or the position at which the view was read."""
         return Position(self._reply.epoch, self._reply.index)
 
     @property
     def payload(self) -> bytes:
-        """The handler's result or the view, as JSON bytes; empty when there is none."""
+        """The handler's result or the view, as encoded JSON; empty if there is none."""
         return self._reply.payload
 
     @property
     def value(self) -> Any:
-        """The handler's result or the view, decoded; None when there is none."""
+        """The handler's result or the view, decoded; None if there is none."""
         return _decode(self._reply.payload) if self._reply.payload else None
 
     def __repr__(self) -> str:
@@ -133,9 +133,9 @@ class Answer:
 
 
 class PendingAnswer:
-    """An operation that was issued. `await` it to get its Answer, now, later or never.
+    """A future for an operation that is in flight. `await` it to get the Answer.
 
-    The operation runs even if you do not wait, or cancel the wait.
+    The operation runs even if you never wait for it, or cancel the wait.
     """
 
     __slots__ = ("_check", "_future", "_generation")
@@ -158,7 +158,7 @@ class PendingAnswer:
 
 
 class Client:
-    """A session with a cluster. `connect` makes it. Use it in one event loop."""
+    """A session with a cluster, created by `connect`. Use it from a single event loop."""
 
     def __init__(
         self,
@@ -171,37 +171,37 @@ class Client:
         self._refusals = refusals
         self._call_timeout_ms = call_timeout_ms
         self.check_use = connection.check_use
-        """Raises WrongLoop or ForkedProcess."""
+        """Raises WrongLoop or ForkedProcess if the client cannot be used from the calling context."""
         self._users = users
         self.additions: dict[tuple[str, str, str], Additions[PendingAnswer]] = connection.additions
-        """Of each tally to which something is being added."""
+        """The increment coalescer of each tally that has pending increments."""
 
     @property
     def address(self) -> str:
-        """The address of the present gateway; empty while there is no connection."""
+        """The address of the current gateway; empty while the client is disconnected."""
         return self._connection.address
 
     def document(self, space: str, key: str) -> Document:
-        """The calls for one document. The document need not exist. Raises InvalidName."""
+        """Return a handle for one document, which need not exist yet. Raises InvalidName."""
         check_space(space)
         check_key(key)
         return Document(self, DocumentId(space, key))
 
     def acting_as(self, principal: str = "", *, token: Token | None = None) -> Client:
-        """A client for another user, over the connection of this one: `client.acting_as("ann@acme").document("chat", "lobby")`.
+        """Return a client that acts as another user and shares this client's connections: `client.acting_as("ann@acme")`.
 
-        principal: in a plain cluster, which believes it, or where this client has the role `delegate`. token: elsewhere the
-        user's own; see `connect`.
+        principal: the user to act as. This requires a plain cluster, or a client that has the `delegate` role.
+        token: the user's own token, which is required otherwise; see `connect`.
 
-        It can do all that a client can. What one user does has its order, also if you ask for the client of that user again and
-        again. It costs little while it does nothing, and ends with this client.
-        Raises InvalidName, ConfigurationInvalid, WrongLoop, or Unavailable when this client was closed.
+        The returned client supports all operations. A user's operations stay in order even across repeated calls to
+        `acting_as`. The client is cheap while idle, and closes when this client does.
+        Raises InvalidName, ConfigurationInvalid, WrongLoop, or Unavailable if this client is closed.
         """
         self.check_use()
         if principal:
             Principal.parse(principal)
         if self._users is None:
-            raise InvalidRequest("a client acts for others if `connect` has made it")
+            raise InvalidRequest("acting_as requires a client that was created by `connect`")
         return Client(self._users.session_of(principal, token), self._call_timeout_ms, self._refusals, self._users)
 
     async def create(
@@ -209,8 +209,8 @@ class Client:
     ) -> Answer:
         """Create a document.
 
-        idempotency_key: see `send`. A repeat returns the first answer, and does not raise DocumentExists.
-        Raises ClusterError, for example DocumentExists or HandlerRefused; then no document was created.
+        idempotency_key: see `send`. A retry with the same key returns the original result instead of raising DocumentExists.
+        Raises ClusterError, for example DocumentExists or HandlerRefused, in which case no document was created.
         """
         if idempotency_key is not None:
             place, once = _address(space, key), _checked(idempotency_key)
@@ -221,11 +221,11 @@ class Client:
     async def send(
         self, space: str, key: str, channel: str, payload: Payload = None, *, idempotency_key: str | bytes | None = None
     ) -> Answer:
-        """Send a message. Returns when it is committed and its handler has answered. Raises ClusterError.
+        """Send a message, and return the handler's result once the message is committed and executed. Raises ClusterError.
 
-        idempotency_key: 1 to 64 bytes, for a message that a later run of the program may repeat, such as a task that is tried
-        again. Whoever sends it, and from wherever: of one principal's messages to the document under one key, one runs, and all
-        get its answer. That holds for five minutes. Such a message has no order with others of this client.
+        idempotency_key: 1 to 64 bytes that deduplicate the message across clients and restarts, for example in a task that may
+        be retried. If a principal sends several messages to the document with the same key within five minutes, only one
+        executes and all return its result. A message with a key is not ordered relative to this client's other messages.
         """
         if idempotency_key is not None:
             place, once = _address(space, key), _checked(idempotency_key)
@@ -235,7 +235,7 @@ class Client:
         return Answer(self._check(await self._issue(_SEND, space, key, channel, payload)))
 
     def send_nowait(self, space: str, key: str, channel: str, payload: Payload = None) -> PendingAnswer:
-        """Send a message without waiting. Messages to one document run in the order of the calls."""
+        """Send a message without waiting for its result. Messages to the same document execute in the order of the calls."""
         return PendingAnswer(self._issue(_SEND, space, key, channel, payload), self._check)
 
     async def read(
@@ -247,10 +247,10 @@ class Client:
         at_least: Position | None = None,
         arguments: Arguments | None = None,
     ) -> Answer:
-        """Read the view of a document. It is never older than what this client has seen before.
+        """Read a document's view. Reads are monotonic: the view is never older than one that this client has already seen.
 
-        at_least: the position that the view must have reached; it needs Consistency.AT_LEAST or ANY.
-        Raises ClusterError; InvalidArguments if `arguments` do not fit the document's views.
+        at_least: the minimum position of the view. It requires Consistency.AT_LEAST or ANY.
+        Raises ClusterError, for example InvalidArguments if `arguments` does not match the document's views.
         """
         check_space(space)
         check_key(key)
@@ -267,14 +267,14 @@ class Client:
         at_least: Position | None = None,
         arguments: Arguments | None = None,
     ) -> Blob:
-        """Read a blob that the view shows, by its reference or its hash.
+        """Download a blob that appears in the view, given its reference or hash.
 
-        Raises what `read` raises, and UnknownBlob if the view with these `arguments` shows no such blob. That does not tell
-        whether the document has one.
+        Raises the same errors as `read`, and UnknownBlob if the view with these `arguments` does not contain the blob. That
+        error does not reveal whether the blob exists elsewhere in the document.
         """
         hash = blob if isinstance(blob, str) else blob.hash
         if not is_blob_hash(hash):
-            raise InvalidRequest("a blob's hash is SHA-256 in 64 hexadecimal digits, lower case")
+            raise InvalidRequest("a blob hash must be a SHA-256 digest of 64 lowercase hexadecimal digits")
         check_space(space)
         check_key(key)
         place = (_asked(arguments), consistency.value, *_place(at_least))
@@ -296,12 +296,15 @@ class Client:
         *,
         on_progress: Callable[[int, int], None] | None = None,
     ) -> Blob:
-        """Upload a file for a document, which can be a parameter of its messages then, within an hour.
+        """Upload a file, and return a Blob that messages to the document can use as a parameter for the next hour.
 
-        file: a path, an open file, or bytes. media_type: if not given, the name of the file tells it. on_progress: called with
-        the bytes that have arrived, and all. If the leader of the document dies, the upload begins again.
-        Raises ClusterError; TooLarge if the space takes no file of this size, PermissionDenied if the document does not admit
-        this client.
+        file: a path, an open binary file, or bytes.
+        media_type: the file's media type, which by default is guessed from its name.
+        on_progress: called with the number of bytes uploaded so far and the total size.
+
+        The upload restarts if the shard's leader fails.
+        Raises ClusterError, for example TooLarge if the file exceeds the space's size limit, or PermissionDenied if the
+        document denies this client access.
         """
         check_space(space)
         check_key(key)
@@ -309,26 +312,26 @@ class Client:
             return await uploaded(partial(self._bring, space, key), source, media_type or type_of(file), on_progress)
 
     async def _bring(self, space: str, key: str, part: bytes) -> Any:
-        """Send a part of a file. Returns the answer."""
+        """Upload one chunk of a file, and return the decoded response."""
         return _decode(self._check(await self._connection.submit(Intent(0, _READ, space, key, UPLOAD_CHANNEL, part))).payload)
 
     async def delete(self, space: str, key: str) -> Position:
-        """Delete a document. Returns the position of the deletion. Raises ClusterError."""
+        """Delete a document, and return the position of the deletion. Raises ClusterError."""
         reply = self._check(await self._issue(_DELETE, space, key, "", None))
         return Position(reply.epoch, reply.index)
 
     async def answer(self, space: str, key: str, ask: str, value: Any, *, idempotency_key: str | bytes | None = None) -> Answer:
-        """Answer an ask that a document has addressed to this client's principal. Returns the answer of the handler.
+        """Answer an ask that a document has addressed to this client's principal, and return the handler's result.
 
-        value: of the type that the handler takes. Bytes are JSON already. idempotency_key: see `send`. An answer that was taken
-        under this key is not closed for a repeat.
-        Raises AskClosed if the ask was answered before or its time is up, InvalidPayload if the value has the wrong type,
-        HandlerRefused (or the author's class) if the handler refuses it. After a refusal the ask is still open.
+        value: a value of the type that the handler expects. Bytes are treated as encoded JSON.
+        idempotency_key: see `send`. Retrying an accepted answer with the same key does not raise AskClosed.
+        Raises AskClosed if the ask was already answered or has expired, InvalidPayload if the value has the wrong type, and
+        HandlerRefused (or the author's class) if the handler refuses the answer. After a refusal, the ask remains open.
         """
         check_space(space)
         check_key(key)
         if not isinstance(ask, str) or not 1 <= len(ask) <= ASK_CHARACTERS_MAX or not ask.isprintable():
-            raise InvalidRequest("an answer names the ask that it answers")
+            raise InvalidRequest("an answer must specify a valid ask ID")
         encoded = value if isinstance(value, bytes) else _encode(value)
         if idempotency_key is not None:
             place, once = _address(space, key), _checked(idempotency_key)
@@ -339,35 +342,37 @@ class Client:
     async def refuse(
         self, space: str, key: str, ask: str, reason: str, *, idempotency_key: str | bytes | None = None
     ) -> Answer:
-        """End an ask, because there will be no answer. The document's handler gets an empty Maybe, and as `ctx.refused` the
-        reason: 1 to 1,000 characters. Returns the answer of the handler. Raises what `answer` raises, and InvalidPayload if the
-        document's code is of a release before 0.3.
+        """Close an ask without answering it, and return the handler's result. The handler receives an empty Maybe, with the
+        reason (1 to 1,000 characters) in `ctx.refused`. Raises the same errors as `answer`, and InvalidPayload if the
+        document's code was deployed with a release before 0.3.
         """
         once = os.urandom(16) if idempotency_key is None else _checked(idempotency_key)
         request = wire.RefuseRequest(document=_address(space, key), ask=ask, reason=reason, idempotency_key=once)
         return await self._write_once("Refuse", request, wire.RefuseResponse)
 
     def asks(self, space: str, *, take: int = 1, lease: timedelta = timedelta(minutes=1), undoes: bool = False) -> Asks:
-        """Get the asks of a space that are addressed to this client's principal: `async for ask in client.asks("shop")`.
+        """Receive the asks in a space that are addressed to this client's principal: `async for ask in client.asks("shop")`.
 
-        take: how many asks this client has at a time. lease: an ask without an answer after this time is given to another
-        client. undoes: also get undo asks, with which documents send back answers that they have dropped.
+        take: the maximum number of asks that this client holds concurrently.
+        lease: how long this client has to answer an ask before it is redelivered to another client.
+        undoes: whether to also receive undo asks, with which a document requests compensation for an answer that it discarded.
         """
         check_space(space)
         return Asks(self._connection, self.answer, self.refuse, space, take, lease, undoes)
 
     def watch(self, space: str, key: str, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:
-        """Follow a document: first its view, then every change. After a reconnect the watch continues where it was.
+        """Subscribe to a document: receive its view, then every change. The watch resumes automatically after a reconnect.
 
-        resume_after: continue after this position. Put its view, made with the same arguments, into `watch.view`.
-        Without it you get patches only. arguments: arguments of views and windows; `Watch.show` changes them.
+        resume_after: the position to resume after. Assign the view at that position, read with the same arguments, to
+        `watch.view`; otherwise you receive only patches.
+        arguments: the arguments for views and table windows, which `Watch.show` can change later.
         """
         check_space(space)
         check_key(key)
         return self._connection.watch(space, key, *_place(resume_after), _asked(arguments), self._refusals)
 
     async def list(self, space: str, prefix: str = "", page_size: int = 100) -> AsyncIterator[tuple[str, Position]]:
-        """List the documents of a space: (key, position). Reads page by page. Raises ClusterError."""
+        """List the documents of a space as (key, position) pairs, fetching pages as needed. Raises ClusterError."""
         token = ""
         while True:
             request = wire.ListRequest(space=space, key_prefix=prefix, page_size=page_size, page_token=token)
@@ -379,9 +384,9 @@ class Client:
                 return
 
     async def aggregate(self, space: str, name: str) -> Counted:
-        """Ask for an aggregate over all documents of a space, by the name of its class. `value` has its measures.
+        """Query an aggregate over all documents of a space, by its class name. The result's `value` holds the measures.
 
-        The answer has everything that was acknowledged before. Raises ClusterError.
+        The result reflects every write that was acknowledged before the call. Raises ClusterError.
         """
         check_space(space)
         request = wire.AggregateRequest(space=space, name=name)
@@ -400,12 +405,14 @@ class Client:
         reverse: bool = False,
         after: str = "",
     ) -> Found:
-        """Find documents by an index, such as "Market.listed". Returns one page, in the order of the index.
+        """Look up documents in an index, such as "Market.listed". Returns one page of results, in index order.
 
-        where: values of its first fields by name. start, stop: bounds of the field after these; `stop` is left out. reverse:
-        the last ones first. after: `next` of the page before; everything else but `limit` stays as it was.
+        where: exact values for the leading fields of the index, by name.
+        start, stop: the range of the next field; `stop` is exclusive.
+        reverse: whether to return the results in descending order.
+        after: the `next` cursor of the previous page. All other arguments except `limit` must stay the same.
 
-        A page has everything that was acknowledged before it was asked for. Raises ClusterError.
+        A page reflects every write that was acknowledged before it was requested. Raises ClusterError.
         """
         check_space(space)
         page = {"where": where or {}, "start": start, "stop": stop, "limit": limit, "reverse": reverse, "after": after}
@@ -425,11 +432,11 @@ class Client:
         reverse: bool = False,
         after: str = "",
     ) -> Watch:
-        """Watch an aggregate, "Market", or a page of an index, "Market.listed": first as it is, then after each change.
+        """Subscribe to a live query: an aggregate, such as "Market", or one page of an index, such as "Market.listed".
 
-        The view has what `aggregate` or `find` returns: `complete`, and `value`, or `rows` and `next`. The arguments are those
-        of `find`. `Watch.show` asks for another page: `watch.show({"limit": 40})`. The first view has everything that was
-        acknowledged before. Quick changes come together.
+        The view has the same fields as the result of `aggregate` or `find`: `complete`, and either `value` or `rows` and
+        `next`. The arguments are those of `find`; change them with `Watch.show`, as in `watch.show({"limit": 40})`. The first
+        view reflects every write that was acknowledged before the call. Rapid changes are coalesced.
         """
         check_space(space)
         page = {"where": where or {}, "start": start, "stop": stop, "limit": limit, "reverse": reverse, "after": after}
@@ -437,13 +444,14 @@ class Client:
         return self._connection.watch(space, "", 0, -1, asked, self._refusals, name)
 
     async def feed(self, space: str, aggregate: str, *, after: str = "") -> AsyncIterator[FeedChange]:
-        """Follow what all documents of a space export to an aggregate: first every document that takes part, then each one
-        again soon after it has changed. It never ends.
+        """Stream the values that the documents of a space export to an aggregate: first each document's current value, then its
+        updates. The stream never ends.
 
-        after: that of the last change that was taken, to go on there. Of several quick changes of a document some may be left
-        out, the last one never. After a resume some changes may come again. Only the changes of one document are in order.
+        after: the `after` cursor of the last change that was processed, to resume from there.
 
-        While a part of the documents cannot be reached, it waits. Raises ClusterError for what will not change by itself.
+        Rapid updates to a document may be skipped, but its latest value is always delivered. Changes may be redelivered after a
+        resume, and are ordered only within a document. The feed waits while some documents are unreachable.
+        Raises ClusterError if an error is not retryable.
         """
         check_space(space)
         while True:
@@ -462,9 +470,9 @@ class Client:
                 await asyncio.sleep(FEED_PAUSE_S)
 
     async def admin(self, method: str, **fields: Any) -> Message:
-        """Call a method of AdminService with the fields of its request. Raises ClusterError.
+        """Call an AdminService method, passing the request's fields as keyword arguments. Raises ClusterError.
 
-        A call that may have changed something is not repeated.
+        A call that may have changed state is not retried.
         """
         descriptor = admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods_by_name[method]
         request_type: type[Message] = getattr(admin_pb2, descriptor.input_type.name)
@@ -476,25 +484,25 @@ class Client:
     async def call(
         self, service: str, method: str, request: Message, response_type: type[ResponseT], *, only_reads: bool = False
     ) -> ResponseT:
-        """Make a unary call at the gateway of the session. Waits for a connection, and repeats calls that did not happen, and
-        those that only read.
+        """Make a unary gRPC call to the session's gateway. Waits for a connection, and retries the call if it is read-only or
+        is known to have had no effect.
         """
         return await self._call(service, method, request, response_type, math.inf, only_reads=only_reads)
 
     async def _call(
         self, service: str, method: str, request: Message, response_type: type[ResponseT], latest: float, *, only_reads: bool
     ) -> ResponseT:
-        """See `call`. latest: when it ends even if its time is not up, by the clock of the event loop."""
+        """Implement `call`. `latest` is an additional deadline, on the event loop's clock."""
         loop = asyncio.get_running_loop()
         deadline = min(latest, loop.time() + self._call_timeout_ms / 1000)
         renewed = False
         while True:
-            self._connection.channel()  # raises if this client has ended
+            self._connection.channel()  # raises if this client is closed
             metadata: Metadata = ()
             try:
                 metadata = await self._connection.metadata()
-                if loop.time() >= latest:  # a token can take any time
-                    raise Unavailable("it is too late to repeat this call")
+                if loop.time() >= latest:  # fetching a token can take arbitrarily long
+                    raise Unavailable("the deadline for safely retrying this call has passed")
                 remaining_s = max(0.001, deadline - loop.time())
                 return await self._call_once(f"/{service}/{method}", request, response_type, metadata, remaining_s)
             except Unauthenticated as error:
@@ -518,7 +526,7 @@ class Client:
         request: Message,
         response_type: type[_Written],
     ) -> Answer:
-        """Make a call that has an idempotency key, again and again while its outcome is unknown and the key protects."""
+        """Make a call with an idempotency key, retrying an unknown outcome for as long as the key is still deduplicated."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._call_timeout_ms / 1000
         in_doubt = False
@@ -541,7 +549,7 @@ class Client:
                     raise
                 await asyncio.sleep(wait_s)
             except ClusterError as error:
-                if in_doubt and not is_outcome(failure_of(error)):  # it speaks only for the last attempt
+                if in_doubt and not is_outcome(failure_of(error)):  # the error describes only the last attempt
                     error.applied = Applied.UNKNOWN
                 raise
             else:
@@ -558,7 +566,7 @@ class Client:
             response: ResponseT = await channel.call(
                 path, request.SerializeToString(), response_type.FromString, (*metadata, *traced), timeout_s
             )
-        except RpcError as failed:  # also when the session goes on at another gateway, which ends this connection
+        except RpcError as failed:  # also raised when the session moves to another gateway and closes this connection
             raise error_of_rpc(failed) from None
         return response
 
@@ -570,13 +578,13 @@ class Client:
         return self._connection.submit(Intent(0, kind, space, key, channel, _body(payload)))
 
     def issue_checked(self, document: DocumentId, channel: str, payload: Payload) -> PendingAnswer:
-        """`send_nowait` for `Document`, whose address was checked when it was made."""
+        """A variant of `send_nowait` for `Document`, which has already validated its address."""
         check_channel(channel)
         intent = Intent(0, _SEND, document.space, document.key, channel, _body(payload))
         return PendingAnswer(self._connection.submit(intent), self._check)
 
     def begin_adding(self, document: DocumentId, tally: str) -> Additions[PendingAnswer]:
-        """Nothing is being added to this tally yet. Raises InvalidName."""
+        """Create the coalescer for a tally that has no pending increments. Raises InvalidName."""
         check_channel(tally)
         place = (document.space, document.key, tally)
         message = Intent(0, _SEND, *place)
@@ -591,7 +599,7 @@ class Client:
         return found
 
     def _check(self, reply: Reply) -> Reply:
-        """Return the reply, or raise the error of a failure."""
+        """Return the reply, or raise its failure as an exception."""
         if reply.failure is not None:
             raise error_of(reply.failure, self._refusals)
         return reply
@@ -602,16 +610,16 @@ def _body(payload: Payload) -> bytes:
 
 
 def _address(space: str, key: str) -> wire.Document:
-    """Raises InvalidName."""
+    """Validate a document address and convert it to its wire form. Raises InvalidName."""
     check_space(space)
     check_key(key)
     return wire.Document(space=space, key=key)
 
 
 def _checked(idempotency_key: str | bytes) -> bytes:
-    """Raises InvalidRequest for an empty one, which would protect from nothing. Gateways refuse one that is too long."""
+    """Encode an idempotency key. Raises InvalidRequest if it is empty; the gateway enforces the maximum length."""
     if not idempotency_key or not isinstance(idempotency_key, str | bytes):
-        raise InvalidRequest("an idempotency key is a text of 1 to 64 bytes, such as the id of the task that may be repeated")
+        raise InvalidRequest("an idempotency key must be a string of 1 to 64 bytes, such as the ID of the task being retried")
     return idempotency_key.encode(errors="surrogatepass") if isinstance(idempotency_key, str) else idempotency_key
 
 
@@ -620,18 +628,18 @@ def _asked(arguments: Arguments | None) -> bytes:
 
 
 def _place(position: Position | None) -> tuple[int, int]:
-    """The epoch and the index of a position; index -1 for none. Raises InvalidRequest for numbers that no frame can have."""
+    """Return (epoch, index), with index -1 for None. Raises InvalidRequest if the protocol cannot represent the numbers."""
     if position is None or position.index < 0:
         return 0, -1
     try:
         wire.Position(epoch=position.epoch, index=position.index)
     except (TypeError, ValueError):
-        raise InvalidRequest(f"{position} is no position of a document") from None
+        raise InvalidRequest(f"{position} is not a valid document position") from None
     return position.epoch, position.index
 
 
 class Document:
-    """The calls of a client for one document."""
+    """A client-side handle for one document, created by `Client.document`."""
 
     __slots__ = ("_client", "id")
 
@@ -654,11 +662,12 @@ class Document:
         return self._client.issue_checked(self.id, channel, payload)
 
     def add(self, tally: str, amount: int = 1) -> PendingAnswer:
-        """Add to a Tally that was declared with `add=`, as often as you like: the client sends sums, one after the other.
+        """Increment a Tally that was declared with `add=`. The client coalesces increments and sends one sum at a time, so any
+        call rate is safe.
 
-        `await` it to get the value afterwards, now, later or never. Then it has counted exactly once, and so have all before it
-        that did not raise. Other messages do not wait for additions. Raises InvalidPayload for an amount that is not from 1 to
-        2^31-1.
+        The result is a future: `await` it to get the tally's new value.
+        Once it succeeds, this increment has been counted exactly once, as has every earlier one that did not fail. Other
+        messages do not wait for pending increments. Raises InvalidPayload unless the amount is between 1 and 2^31-1.
         """
         self._client.check_use()
         additions = self._client.additions.get((self.id.space, self.id.key, tally))
@@ -717,11 +726,12 @@ class Document:
         parameters: Mapping[str, Any] | None = None,
         on_change: Callable[[list[Splice]], None] | None = None,
     ) -> TextEditor:
-        """Edit a public text of the document together with others: `async with`, see cluster.client.editor.
+        """Open a collaborative editor for a public Text field. Use it in `async with`; see `TextEditor`.
 
-        field: the name of the text in the view, or its path there: `["cards", card, "body"]`. channel: the channel for edits,
-        with the parameters `patches` and `base`. parameters: others that it takes, such as `{"card": card}`.
-        on_change: called with the changes of others in the author's text, as (at, deleted, inserted), to move cursors.
+        field: the field's name in the view, or its path, such as `["cards", card, "body"]`.
+        channel: the channel that receives edits, which must have the parameters `patches` and `base`.
+        parameters: additional parameters for that channel, such as `{"card": card}`.
+        on_change: called with remote changes to the local text, as (at, deleted, inserted), so that you can move cursors.
         """
         check_channel(channel)
         return TextEditor(self, [field] if isinstance(field, str) else field, channel, parameters or {}, on_change)
@@ -732,23 +742,22 @@ def _unix_time_ms() -> int:
 
 
 class connect:
-    """Open a session: `async with connect("host:port", "host:port", principal="alice@acme") as client`.
+    """Open a session with a cluster: `async with connect("host:port", "host:port", principal="alice@acme") as client`.
 
-    addresses: gateways. The session begins at any of them, and continues at another one when that fails.
-    in_order: begin at the first address, and go on in this order. So do clients for which not all gateways are alike.
-    principal: who the client is, for a plain cluster, which believes it. A secure cluster wants a proof, over TLS:
-    token: a token, or what returns one, also async. It is called again when the token expires.
-    ca: the cluster's certificate: PEM text, or the path of a file. Without one, the gateways need certificates of a public
-    authority.
-    server_name: the name that the gateways' certificates must have, if it is not that of the address.
-    context: addresses, certificate and token in one: the name of a saved context, or the path of a file (`moot token create
-    --context FILE` writes one). Other arguments replace what it has.
-    settings: bounds and times of the session. open_timeout_ms: the time limit of the first stream, which up to three
-    addresses share, and of each later attempt.
-    refusals: classes of documents' authors. A refusal with the name of such a class is raised as that class, others as Refusal.
-    clock_ms: Unix milliseconds, for the names of sessions. The gateway tells how wrong the clock is.
-    Raises InvalidName for the principal, ConfigurationInvalid for arguments that cannot work, Unavailable, HandshakeFailed,
-    ForkedProcess, or the error of the cluster, for example Unauthenticated.
+    addresses: the gateway addresses. The client connects to one at random and fails over to the others.
+    in_order: whether to try the addresses in the given order instead, for clients that prefer certain gateways.
+    principal: the client's identity in a plain cluster, which does not verify it. A secure cluster requires a token instead.
+    token: a token, or a sync or async function that returns one. The function is called again when the token expires.
+    ca: the cluster's CA certificate, as PEM text or a file path. If omitted, the gateways need certificates from a public CA.
+    server_name: the host name to verify the gateways' certificates against, if it differs from the host in the address.
+    context: the name of a saved context or the path of a context file, which provides the addresses, CA certificate and token.
+    Explicit arguments override it. `moot token create --context FILE` writes such a file.
+    settings: the session's limits and timeouts.
+    open_timeout_ms: the timeout for the initial connection, shared by up to three addresses, and for each reconnect attempt.
+    refusals: the refusal classes that documents declare. A refusal is raised as the class with its name, or else as Refusal.
+    clock_ms: a clock in Unix milliseconds, used for session IDs. The client corrects it with the gateway's time.
+    Raises InvalidName for an invalid principal, ConfigurationInvalid for other invalid arguments, Unavailable, HandshakeFailed,
+    ForkedProcess, or an error from the cluster, such as Unauthenticated.
     """
 
     def __init__(
@@ -777,26 +786,26 @@ class connect:
         self._clock_ms = clock_ms or _unix_time_ms
         self._connection: Connection | None = None
         self._users: Users | None = None
-        if not in_order:  # the clients of one list would all begin at the same gateway
+        if not in_order:  # spread clients that share an address list across the gateways
             self._addresses = tuple(random.Random().sample(self._addresses, len(self._addresses)))
 
     def __await__(self) -> NoReturn:
-        raise TypeError("a client is closed at the end of a block: write `async with connect(...) as client:`")
+        raise TypeError("connect() cannot be awaited: write `async with connect(...) as client:`")
 
     def __enter__(self) -> NoReturn:
         raise TypeError(
-            "write `async with connect(...) as client:`, or in code without asyncio `from moot.sync import connect`"
+            "write `async with connect(...) as client:`, or for synchronous code use `from moot.sync import connect`"
         )
 
     def __exit__(self, *_: object) -> None:
-        """Never called. Without it, `with` would not come as far as `__enter__`."""
+        """Never called, but `with` requires it before it calls `__enter__`."""
 
     async def __aenter__(self) -> Client:
         addresses, settings, open_timeout_ms = self._addresses, self._settings, self._open_timeout_ms
         own = self._connection = Connection(addresses, self._credentials, settings, open_timeout_ms, self._clock_ms)
 
         def session(awake: set[UserConnection], credentials: Credentials) -> UserConnection:
-            # What does not fit on one connection goes to the next gateway.
+            # Users that do not fit on one connection overflow to the next gateway.
             place = (own.next_addresses, credentials, settings, open_timeout_ms)
             return UserConnection(awake, *place, own.cluster_ms, own.lines)
 

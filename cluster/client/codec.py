@@ -1,4 +1,4 @@
-"""Converts frames of the client session to protobuf messages of the public protocol, and answers back."""
+"""Converts between the client session's frames and events and the protobuf messages of the public protocol."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ _DELETE: Final = Kind.DELETE.value
 _WATCH: Final = Kind.WATCH.value
 _ANSWER: Final = Kind.ANSWER.value
 RUN_MIN: Final = 4
-"""Shorter runs save nothing."""
+"""The minimum average length of runs (batches of consecutive messages). Shorter runs save nothing."""
 
 
 def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
-    """The message for one frame of the client session. runs: whether the gateway takes them."""
+    """Encode a session frame. `runs` indicates whether the gateway accepts runs of messages."""
     request = wire.SessionRequest()
     if frame.session:
         request.open.session = frame.session
@@ -101,7 +101,10 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
 
 
 def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool:
-    """Write operations as runs, if all are messages and follow each other. Returns False, and writes nothing, for others."""
+    """Encode the operations as runs if they are all messages and mostly consecutive.
+
+    Otherwise write nothing and return False.
+    """
     starts: list[int] = []
     before: Operation | None = None
     for place, operation in enumerate(operations):
@@ -133,7 +136,7 @@ def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool
 
 
 def decode_events(response: wire.SessionResponse) -> list[Reply | Delta]:
-    """The replies and deltas of a response, in the server's order. Event kinds of a newer release are skipped."""
+    """Decode the replies and deltas of a response, in order. Unknown event kinds from a newer release are skipped."""
     events: list[Reply | Delta] = []
     for event in response.events:
         kind = event.WhichOneof("event")
@@ -153,7 +156,7 @@ def decode_events(response: wire.SessionResponse) -> list[Reply | Delta]:
 
 
 def decode_limits(opened: wire.Opened) -> StreamLimits:
-    """The bounds that the server has announced. Bounds that it left out keep their defaults."""
+    """Decode the limits that the server announced, using defaults for those that it omitted."""
     assumed = StreamLimits()
     return StreamLimits(
         opened.frame_bytes_max or assumed.frame_bytes_max,
@@ -184,7 +187,7 @@ def _delta(delta: wire.Delta) -> Delta:
 
 
 def decode_error(error: wire.Error) -> Failure:
-    """The failure in an Error message."""
+    """Decode an Error message."""
     applied = _APPLIED.get(error.applied, "unknown")
     details = dict(error.details)
     return Failure(error.reason, error.message, error.retryable, applied, error.retry_after_ms, details)

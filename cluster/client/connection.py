@@ -1,7 +1,8 @@
-"""Keeps the session of a client alive. It has one stream at a time, and opens the next one at another gateway when it ends.
+"""The I/O driver of a client session. It keeps one stream open, and reconnects to another gateway when the stream ends.
 
-`cluster.session.client.ClientSession` decides what to send; this module has the socket and the clock. All operations of one
-turn of the event loop go into one frame. While a frame is written, new operations are collected for the next one.
+`cluster.session.client.ClientSession` decides what to send, and this module provides the socket and the clock. Operations
+issued in one event loop iteration are batched into one frame. While a frame is being written, new operations accumulate for the
+next.
 """
 
 from __future__ import annotations
@@ -67,13 +68,16 @@ CLIENT_NAME: Final = "moot-python"
 BACKOFF_MIN_MS: Final = 20
 BACKOFF_MAX_MS: Final = 1000
 STABLE_MS: Final = 1000
-"""A stream that was open for this long did not fail: the next one is opened without a pause."""
+"""A stream that stayed open this long does not count as a failure, so the client reconnects without backoff."""
 FIRST_TRIED_MAX: Final = 3
-"""So many addresses share the time of the first stream, because one of them may hang."""
+"""The number of addresses that share the initial connection timeout, in case one of them hangs."""
 
 
 class Connection:
-    """The session of one client. `start` returns when the first stream is open; `stop` ends the session."""
+    """The driver of one client session, which maintains a stream to a gateway and fails over when it breaks.
+
+    `start` returns once the first stream is open, and `stop` ends the session.
+    """
 
     def __init__(
         self,
@@ -94,10 +98,11 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self._own_loop = OwnLoop()
         self.check_use = self._own_loop.check
-        """Raises WrongLoop or ForkedProcess, before anything happens."""
+        """Raises WrongLoop or ForkedProcess if the session cannot be used from the calling context."""
         self._began_ms = clock_ms() - self._loop.time() * 1000
-        """The Unix time when the loop's clock began, by the clock of the last gateway. That of this machine may be set at any
-        time, and gateways refuse sessions from the future."""
+        """The Unix time at which the loop's clock was zero, according to the most recent gateway. The local wall clock can
+        jump, and gateways reject session IDs with future timestamps.
+        """
         self._session = ClientSession(self._make_session, self._random.random, settings)
         self._intents: list[Intent] = []
         self._futures: dict[int, asyncio.Future[Reply]] = {}
@@ -108,43 +113,46 @@ class Connection:
         self._wanted = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = math.inf
-        """When the timer fires. The handle cannot tell: uvloop returns one without a time for a timer that fires at once."""
+        """When the timer fires. It is tracked here because uvloop's handle has no time for a timer that is already due."""
         self._line: Line | None = None
-        """Of the open stream."""
+        """The HTTP/2 connection of the open stream."""
         self._call: SessionCall | None = None
         self._serving: asyncio.Task[None] | None = None
         self._first: asyncio.Future[None] | None = None
-        """The first stream, while `start` waits for it."""
+        """The outcome of opening the first stream, while `start` is waiting for it."""
         self._was_open = False
         self._closed = False
         self._openings = Openings.of_this_loop()
         self._pulses = Pulses.of_this_loop()
         self._pulse = Pulse()
-        """Of the gateway of the open stream."""
+        """The liveness record of the current gateway."""
         self._turn: Turn
-        """Of the present attempt to open a stream. Those of `start` share one, or its time limit could pass between them."""
+        """The permit for the current connection attempt.
+
+        All attempts of `start` share one, so it never times out in the queue.
+        """
         self._sent_on = False
-        """Whether the gateway has named the one to go to."""
+        """Whether the session has been redirected to a specific gateway."""
         self._trouble: ClusterError | None = None
-        """Why the last stream ended."""
+        """The error that ended the previous stream."""
         self._over: Failure | None = None
-        """Why there will be no stream any more."""
+        """The failure that ended the session permanently."""
         self._opened_s = math.inf
-        """Since when the stream has been open. Infinite until a gateway has opened it."""
+        """When the stream was opened; infinite until a gateway accepts it."""
         self._newer_token = ""
-        """What the stream has to be sent."""
+        """A refreshed token that has yet to be sent on the stream."""
         self.renewal = Renewal(credentials, self._send_token)
         self.on_end: set[Callable[[], object]] = set()
-        """Ends the further streams of this client, which are at the same gateway."""
+        """Callbacks that cancel this client's other streams to the same gateway when the session's stream ends."""
         self.additions: dict[tuple[str, str, str], Additions[Any]] = {}
-        """Of each tally to which something is being added."""
+        """The increment coalescer of each tally that has pending increments."""
         self.address = ""
 
     async def start(self) -> None:
-        """Open the first stream. Raises what the cluster said, ForkedProcess, or Unavailable if none answers in time."""
+        """Open the first stream. Raises the cluster's error, ForkedProcess, or Unavailable if no gateway responds in time."""
         self.check_use()
         with contextlib.suppress(Unavailable):
-            await self._credentials.metadata()  # not part of the time limit: somebody may have to log in
+            await self._credentials.metadata()  # outside the timeout, because it may require an interactive login
         self._turn = await self._openings.turn()
         self._first = self._loop.create_future()
         self._begin()
@@ -154,7 +162,7 @@ class Connection:
         except TimeoutError:
             await self.stop()
             why = f": {self._trouble.message}" if self._trouble else ""
-            raise Unavailable(f"none of {self._gateways} answered in {self._open_timeout_ms} ms{why}") from (
+            raise Unavailable(f"none of {self._gateways} responded within {self._open_timeout_ms} ms{why}") from (
                 self._trouble and self._trouble.__cause__
             )
         except BaseException:
@@ -168,7 +176,7 @@ class Connection:
         return self._first is not None and not self._first.done()
 
     def _tell_start(self, error: BaseException | None) -> bool:
-        """Tell `start` how the first stream was opened, or why not. Returns False if it does not wait for that any more."""
+        """Report the outcome of the first stream to `start`. Returns False if `start` is no longer waiting."""
         if self._first is None or self._first.done():
             return False
         if error is None:
@@ -178,14 +186,14 @@ class Connection:
         return True
 
     def _begin(self) -> None:
-        """Keep a stream open from now on."""
+        """Start the task that keeps a stream open."""
         self._serving = asyncio.ensure_future(self._serve())
         self._serving.add_done_callback(self._served)
 
     async def stop(self) -> None:
-        """End the session. Operations fail, those that may have run with OUTCOME_UNKNOWN, and watches end."""
+        """End the session and its watches. Pending operations fail, with OUTCOME_UNKNOWN if they may have executed."""
         if self._own_loop.is_forked:
-            return  # the session goes on in the process that opened it
+            return  # the session belongs to the parent process
         self.check_use()
         self._closed = True
         try:
@@ -198,7 +206,7 @@ class Connection:
             self.stop_nowait()
 
     def stop_nowait(self) -> None:
-        """The same for a task that is cancelled, and cannot wait. The connection closes soon afterwards."""
+        """Like `stop`, but for a cancelled task that cannot wait. The connection closes shortly afterwards."""
         if self._own_loop.is_forked:
             return
         self.check_use()
@@ -207,13 +215,13 @@ class Connection:
             self._serving.cancel()
         self._stop_timer()
         self._over = self._over or failure_of(Unavailable("the client was closed"))
-        self._answer_all(self._over, "the client was closed before the answer came")
+        self._answer_all(self._over, "the client was closed before the response arrived")
         for arrivals in self._watches.values():
             arrivals.close()
         self._watches.clear()
 
     def _served(self, serving: asyncio.Task[None]) -> None:
-        """No stream is opened any more. If that is a mistake in this client, say so to whoever waits."""
+        """Handle the exit of the reconnect task. If it crashed, fail all pending operations and watches."""
         self._serving = None
         error = None if serving.cancelled() else serving.exception()
         if error is None:
@@ -224,15 +232,15 @@ class Connection:
         self._end(failure_of(Unavailable(f"this client has failed: {error!r}")))
 
     def _end(self, failure: Failure) -> None:
-        """No gateway takes this client any more. Operations and watches fail, instead of waiting for their timeouts."""
+        """End the session permanently, so that operations and watches fail immediately instead of timing out."""
         self._over = failure
-        self._answer_all(failure, f"no answer came before the client was refused: {failure.message}")
+        self._answer_all(failure, f"the client was rejected before the response arrived: {failure.message}")
         for arrivals in self._watches.values():
             arrivals.end(failure)
         self._watches.clear()
 
     def _answer_all(self, failure: Failure, why: str) -> None:
-        """Operations fail with `failure`, and those that may have run with OUTCOME_UNKNOWN, which says why."""
+        """Fail all pending operations with `failure`, or with OUTCOME_UNKNOWN (message: `why`) if they may have executed."""
         in_doubt = self._session.in_doubt
         for ticket, future in self._futures.items():
             if not future.done():
@@ -241,7 +249,7 @@ class Connection:
         self._futures.clear()
 
     def submit(self, intent: Intent) -> asyncio.Future[Reply]:
-        """Issue an operation. It is sent at the end of this turn of the event loop, with all others of the turn.
+        """Issue an operation. It is sent in one batch with the other operations of this event loop iteration.
 
         Raises WrongLoop or ForkedProcess.
         """
@@ -270,14 +278,14 @@ class Connection:
         refusals: Mapping[str, type[Exception]] = NO_REFUSALS,
         query: str = "",
     ) -> Watch:
-        """Follow a document, or a query. refusals: see `failures.error_of`. Raises WrongLoop or ForkedProcess."""
+        """Subscribe to a document or a query. For `refusals`, see `failures.error_of`. Raises WrongLoop or ForkedProcess."""
         self.check_use()
         self._last_ticket += 1
         name = self._last_ticket
 
         def close() -> None:
             if self._own_loop.is_forked:
-                return  # the watch goes on in the process that opened it
+                return  # the watch belongs to the parent process
             self.check_use()
             self._unwatch(name)
 
@@ -308,24 +316,24 @@ class Connection:
             self._step(Unwatched(name))
 
     def _on_left(self, name: int) -> None:
-        """Nobody holds this watch any more. The garbage collector calls this, in any thread and at any time."""
+        """Cancel a watch that is no longer referenced. The garbage collector may call this from any thread at any time."""
         if name in self._watches and not self._own_loop.is_forked:
-            with contextlib.suppress(RuntimeError):  # the loop has ended
+            with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._unwatch, name)
 
     def _used(self) -> None:
-        """Called after each operation and watch that was issued."""
+        """A hook for subclasses, called after each operation or watch is issued."""
 
     @property
     def is_over(self) -> bool:
-        """Whether this session has ended for good."""
+        """Whether this session has ended permanently."""
         return self._over is not None
 
     def channel(self) -> Http2Channel | None:
-        """The gRPC channel of the open stream, for unary calls; None while there is no stream.
+        """Return the gRPC channel of the open stream, for unary calls; None while there is no stream.
 
-        Raises WrongLoop, ForkedProcess, Unauthenticated when no gateway takes this client any more, or Unavailable when it was
-        closed or has failed.
+        Raises WrongLoop, ForkedProcess, Unauthenticated if all gateways have rejected this client, or Unavailable if the client
+        is closed or has failed.
         """
         self.check_use()
         if self._over is not None:
@@ -333,18 +341,18 @@ class Connection:
         return None if self._line is None else self._line.channel
 
     def further_line(self) -> Line | None:
-        """A connection to the gateway of the open stream, for a further stream that lasts; None while there is none.
+        """Acquire a connection to the current gateway for an additional long-lived stream; None while disconnected.
 
-        It has to be given back to `lines`. Raises what `channel` raises.
+        The caller must release it with `lines.leave`. Raises the same errors as `channel`.
         """
         return None if self.channel() is None or self._line is None else self.lines.take(self._line.address)
 
     async def metadata(self) -> Metadata:
-        """The gRPC metadata that say who calls. Raises Unavailable if there is no token at the moment."""
+        """Return the gRPC metadata that identifies the caller. Raises Unavailable if no token is currently available."""
         return await self._credentials.metadata()
 
     def refused(self, metadata: Metadata, error: ClusterError) -> bool:
-        """A call with `metadata` was answered by `error`. Returns whether a new token may help."""
+        """Record that a call with `metadata` failed with `error`. Returns whether a new token may help."""
         return self._credentials.refused(metadata, error)
 
     def _send_token(self, token: str) -> None:
@@ -356,11 +364,11 @@ class Connection:
 
     @property
     def next_addresses(self) -> list[str]:
-        """The addresses from the application, beginning with the one that is used next."""
+        """The configured addresses, starting with the next one to try."""
         return self._gateways.next_given
 
     def cluster_ms(self) -> int:
-        """The time of the cluster, in Unix milliseconds."""
+        """Return the estimated cluster time, in Unix milliseconds."""
         return round(self._began_ms + self._loop.time() * 1000)
 
     # the session
@@ -413,18 +421,18 @@ class Connection:
             self._call.cancel()
 
     def _go_on(self, address: str) -> None:
-        """Leave a gateway for the one that it has named."""
+        """Leave the gateway at `address` to follow a redirect."""
         self._sent_on = True
         self._leave(address)
 
     def _is_silent(self, line: Line) -> bool:
-        """Whether the gateway at the end of this line still serves the session, and has said nothing since it was asked."""
+        """Whether the session still uses this connection, and its gateway has not responded since it was probed."""
         if self._line is line:
             self._look_at_time()
         return self._line is line and self._session.liveness.is_doubted
 
     def _go_on_beside(self, address: str) -> None:
-        """Leave a gateway that says nothing."""
+        """Switch from the current, unresponsive gateway to the one at `address`."""
         assert self._line is not None
         self._line.failed = True
         self._gateways.avoid(self.address, self._loop.time() * 1000)
@@ -432,7 +440,7 @@ class Connection:
         self._go_on(self.address)
 
     def go_on_elsewhere(self, refusal: LeaderOutOfReach) -> None:
-        """Move to another gateway, because a unary call failed: the gateway does not reach the leader."""
+        """Switch gateways after a unary call reported that the current one cannot reach the leader."""
         self._redirects.consider(failure_of(refusal), self.address)
 
     def _stop_timer(self) -> None:
@@ -452,12 +460,12 @@ class Connection:
     # the stream
 
     async def _serve(self) -> None:
-        """Keep a stream open. After a failure try the next address at once. When all have failed, try a spare one, or pause."""
+        """Keep a stream open. After a failure, try the next address; once all have failed, try a spare gateway or back off."""
         failures = 0
         spare = ""
         while self._is_needed():
             if not self._is_starting:
-                self._turn = await self._openings.turn()  # others may find out meanwhile which gateway works
+                self._turn = await self._openings.turn()  # meanwhile, other sessions may find a working gateway
             address = spare or self._next_address(failures)
             self._opened_s = math.inf
             error = await self._converse(address)
@@ -480,18 +488,18 @@ class Connection:
         self._tell_start(None)
 
     def _is_needed(self) -> bool:
-        """Whether there has to be a stream."""
+        """Whether the session needs an open stream."""
         return True
 
     @property
     def _refusals_max(self) -> int:
-        """So many refusals in a row are final, if they are of that kind."""
+        """The number of consecutive non-retryable rejections after which the session gives up."""
         return len(self._gateways)
 
     def _next_address(self, failures: int) -> str:
-        """Where the next stream is opened: where other users of this client are served, to share their connection.
+        """Choose the gateway for the next stream, preferring one whose connection this client's other sessions already use.
 
-        If that fails, or the gateway has named another one, all addresses take turns.
+        After a failure there, or after a redirect, rotate through all addresses.
         """
         if not self._sent_on and failures % 2 == 0:
             shared = self._gateways.open_to(self.lines.with_room, "", self._loop.time() * 1000)
@@ -503,11 +511,11 @@ class Connection:
         return self._gateways.take()
 
     async def _call_over(self, line: Line, metadata: Metadata) -> SessionCall:
-        """Begin a stream."""
+        """Start the session's stream on a connection."""
         return line.call(metadata)
 
     async def _converse(self, address: str) -> ClusterError:
-        """Open a stream and serve it until it ends. Returns why it ended."""
+        """Open a stream and serve it until it ends. Returns the error that ended it."""
         try:
             metadata = await self._credentials.metadata()
             line = self.lines.take(address)
@@ -553,17 +561,17 @@ class Connection:
             return await self._read(call, address)
         except TimeoutError:
             line.failed = True
-            return Unavailable(f"{address} did not answer in {open_timeout_ms:.0f} ms")
+            return Unavailable(f"{address} did not respond within {open_timeout_ms:.0f} ms")
         except RpcError as failed:
             if self._call is call:
                 why = error_of_rpc(failed)
             else:
                 why = await why_failed(failed, address, self._credentials)
             if isinstance(why, HandshakeFailed) or (isinstance(why, Unavailable) and why.applied is Applied.UNKNOWN):
-                line.failed = True  # others are not refused with this user
+                line.failed = True  # a transport failure; the rejection of one user would not affect the others
             self._credentials.refused(metadata, why)
             return self._refused(why)
-        except ClusterError as why:  # the session of one user has ended, and not the stream
+        except ClusterError as why:  # one user's session ended, but the shared stream did not
             self._credentials.refused(metadata, why)
             return self._refused(why)
         finally:
@@ -578,7 +586,7 @@ class Connection:
                 await self.lines.leave(line)
 
     def _end_stream(self, call: SessionCall) -> None:
-        """End a stream, whether it was opened or not."""
+        """Clean up a stream, whether or not the gateway accepted it."""
         if self._call is call:
             self.renewal.stop()
             self._line = self._call = None
@@ -589,9 +597,10 @@ class Connection:
         call.cancel()
 
     def _is_strange(self, address: str, cluster: str) -> bool:
-        """Whether an address that the cluster has named leads to another cluster from here, for example at the end of a tunnel.
+        """Whether an address that the cluster advertised leads to a different cluster, as can happen when the client uses a
+        tunnel.
 
-        cluster: the id that the gateway there tells; empty for older releases.
+        cluster: the cluster ID that the gateway at that address reported; empty for older releases.
         """
         known = self.lines.cluster
         if self._gateways.is_given(address) or not known:
@@ -600,16 +609,17 @@ class Connection:
         return bool(cluster) and cluster != known
 
     def _refused(self, error: ClusterError) -> ClusterError:
-        """The error to report for a failed stream.
+        """Return the error to report for a failed stream.
 
-        If the cluster says that this clock is ahead, correct for it and make a new session. Then the next stream can succeed.
+        If the cluster reports that the local clock is ahead, correct for the skew and create a new session, so that the next
+        attempt can succeed.
         """
         ahead_ms = error.details.get("ahead_ms", "")
         if not ahead_ms.isdecimal() or self._was_open:
             return error
         self._began_ms -= int(ahead_ms)
         self._session.renew_session()
-        return Unavailable("this machine's clock is ahead of the cluster's and is corrected for")
+        return Unavailable("the local clock is ahead of the cluster's; retrying with a corrected clock")
 
     async def _read(self, call: SessionCall, address: str) -> ClusterError:
         while (response := await call.read()) is not None:
@@ -620,9 +630,9 @@ class Connection:
             if response.HasField("goaway"):
                 told = response.goaway
                 if told.reason != BALANCING:
-                    return Unavailable(f"{address} is leaving: {told.reason}")
+                    return Unavailable(f"{address} is closing the stream: {told.reason}")
                 if self._line is not None and address in told.gateways:
-                    self._line.failed = True  # behind a load balancer only a new connection leads to another gateway
+                    self._line.failed = True  # behind a load balancer, only a new connection can reach another gateway
                 self._redirects.go_on(told.gateways, address, "this gateway serves more clients than others")
         return Unavailable("the stream ended: OK")
 

@@ -1,4 +1,4 @@
-"""A context: what a client needs to reach a cluster and to prove who it is, in one file that people can send to each other.
+"""The context file: a single shareable file with a cluster's addresses and a client's credentials.
 
     format = 1
     addresses = ["10.0.0.1:7400", "10.0.0.2:7400"]
@@ -8,11 +8,11 @@
     ...
     '''
 
-`moot token create --context FILE` writes one. `connect(context=FILE)` and `moot --context FILE` read it, and `moot context add`
-keeps it under a name (`contexts.py`). The format is TOML, because the certificate then reads as it does everywhere else. Names
-that this release does not know are ignored, so that later ones can add some.
+`moot token create --context FILE` writes one, `connect(context=FILE)` and `moot --context FILE` read it, and `moot context add`
+saves it under a name (`contexts.py`). The format is TOML, so that the certificate can appear as ordinary PEM text. Unknown keys
+are ignored for forward compatibility.
 
-Invariant: no error and no `repr` shows a token.
+Invariant: tokens never appear in errors or in `repr` output.
 """
 
 from __future__ import annotations
@@ -35,20 +35,22 @@ _HEAD: Final = "# How to reach a cluster of Moot. Keep this file secret: whoever
 
 
 class ContextInvalid(ConfigurationInvalid):
-    """What a client was given to reach a cluster, or to prove who it is, cannot work.
+    """The client's connection settings or credentials are not valid.
 
-    field: what is wrong.
-    source: the file.
+    field: the invalid setting.
+    source: the file that it came from.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """How to reach one cluster. Raises ContextInvalid when it is made from values that cannot work.
+    """The addresses and credentials for connecting to one cluster. The constructor raises ContextInvalid for invalid values.
 
-    addresses: gateways, `host:port`. ca: the certificate (PEM) of the authority that signed those of the gateways; empty for
-    authorities that this machine trusts anyway. token: proves who the client is. token_command: a command that prints a token,
-    instead of `token`. principal: for a plain cluster, which asks for no proof; then there is no token and no certificate.
+    addresses: the gateway addresses, as `host:port`.
+    ca: the CA certificate (PEM) that verifies the gateways; empty to use the system's trust store.
+    token: the client's bearer token.
+    token_command: a command that prints a token, as an alternative to `token`.
+    principal: the client's identity in a plain cluster. It cannot be combined with a token or a CA certificate.
     """
 
     addresses: tuple[str, ...]
@@ -59,16 +61,16 @@ class Context:
 
     def __post_init__(self) -> None:
         if not self.addresses:
-            raise ContextInvalid("a context needs the address of at least one gateway", field="addresses")
+            raise ContextInvalid("a context must have at least one gateway address", field="addresses")
         for address in self.addresses:
             check_address(address)
         if self.ca:
             check_certificate(self.ca, "ca")
         if self.token and self.token_command:
-            raise ContextInvalid("a context has a token or a command that prints one, not both", field="token_command")
+            raise ContextInvalid("a context cannot have both a token and a token command", field="token_command")
         if self.principal:
             if self.secure:
-                raise ContextInvalid("a context has a principal or a proof of who it is, not both", field="principal")
+                raise ContextInvalid("a context with a principal cannot have a token or a CA certificate", field="principal")
             try:
                 Principal.parse(self.principal)
             except InvalidName as error:
@@ -80,7 +82,7 @@ class Context:
         return bool(self.ca or self.token or self.token_command)
 
     def encode(self) -> str:
-        """The text that `decode` reads."""
+        """Serialize the context as TOML."""
         lines = [f"format = {FORMAT}", f"addresses = [{', '.join(map(_quoted, self.addresses))}]"]
         lines += [
             f"{name} = {_quoted(value)}"
@@ -93,18 +95,18 @@ class Context:
 
     @classmethod
     def decode(cls, text: str | bytes, source: str, *, commands: bool = False) -> Context:
-        """Read a context. Raises ContextInvalid, which names `source`.
+        """Parse a context. Raises ContextInvalid, whose message refers to `source`.
 
-        commands: whether it may have a `token_command`. A file that somebody sent must not run programs here.
+        commands: whether to allow `token_command`. A file from an untrusted source must not be able to run programs.
         """
         place = ""
         try:
             values = tomllib.loads(text_of(text) if isinstance(text, bytes) else text.removeprefix("\ufeff"))
         except UnicodeDecodeError as error:
-            values, place = {}, f", and not UTF-8 from byte {error.start} on"
+            values, place = {}, f", and byte {error.start} is not valid UTF-8"
         except tomllib.TOMLDecodeError as error:
-            values = {}  # the cause could quote a token
-            place = "".join(f", and {line} is no TOML" for line in re.findall(r"line \d+", str(error)))
+            values = {}  # do not chain the parser's error, which could quote a token
+            place = "".join(f", and {line} is not valid TOML" for line in re.findall(r"line \d+", str(error)))
         if "format" not in values or "addresses" not in values:
             raise ContextInvalid(
                 f"{source} is not a context{place}: `moot token create --context FILE` writes one",
@@ -113,11 +115,11 @@ class Context:
             )
         if str(values["format"]) != str(FORMAT):
             raise ContextInvalid(
-                f"{source} has format {values['format']!r}, this release reads {FORMAT}", field="format", source=source
+                f"{source} has format {values['format']!r}, but this release reads {FORMAT}", field="format", source=source
             )
         if values.get("token_command") and not commands:
             raise ContextInvalid(
-                f"{source} names a command to run. Check it, and give it yourself: moot context add --token-command",
+                f"{source} contains a command to run; review it, then add it explicitly: moot context add --token-command",
                 field="token_command",
                 source=source,
             )
@@ -125,7 +127,7 @@ class Context:
         if isinstance(addresses, str):
             addresses = addresses.split(",")  # as in moot.toml
         if not isinstance(addresses, list) or not all(isinstance(each, str) for each in addresses):
-            raise ContextInvalid(f"{source}: addresses must be a list of texts", field="addresses", source=source)
+            raise ContextInvalid(f"{source}: addresses must be a list of strings", field="addresses", source=source)
         try:
             return cls(
                 tuple(address.strip() for address in addresses if address.strip()),
@@ -140,14 +142,14 @@ class Context:
 
     @classmethod
     def load(cls, path: Path, *, commands: bool = False) -> Context:
-        """Read the file. See `decode`."""
+        """Read and parse a context file. See `decode`."""
         try:
             return cls.decode(path.read_bytes(), str(path), commands=commands)
         except OSError as error:
             raise ContextInvalid(f"cannot read {path}: {error.strerror}", field="context", source=path) from None
 
     def save(self, path: Path) -> None:
-        """Write the file, so that only its owner can read it. An older one is replaced as a whole. Raises OSError."""
+        """Write the file atomically, with permissions for its owner only. Raises OSError."""
         draft = path.with_name(f".{path.name}.{os.getpid()}")
         draft.unlink(missing_ok=True)
         descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -155,7 +157,7 @@ class Context:
             with os.fdopen(descriptor, "w", encoding="utf-8") as file:
                 file.write(self.encode())
                 file.flush()
-                os.fsync(file.fileno())  # otherwise a power cut may leave an empty file
+                os.fsync(file.fileno())  # otherwise a power failure could leave an empty file
             draft.replace(path)
         except BaseException:
             draft.unlink(missing_ok=True)
@@ -163,7 +165,7 @@ class Context:
 
 
 def check_no_url(address: str) -> None:
-    """Raises ContextInvalid, which says what to write, if a gateway's address is that of a page."""
+    """Raise ContextInvalid, with a suggested correction, if a gateway address is written as a URL."""
     scheme, _, rest = address.partition("://")
     if scheme.lower() in ("http", "https", "ws", "wss"):
         place = rest.partition("/")[0]
@@ -174,12 +176,12 @@ def check_no_url(address: str) -> None:
     place = place.rpartition("@")[2]
     wanted = place if place.rpartition(":")[2].isdecimal() else f"{place}:PORT"
     raise ContextInvalid(
-        f"the address of a gateway is host:port, without a scheme or a path: write {wanted!r}", field="addresses", value=place
+        f"a gateway address must be host:port, without a scheme or a path: write {wanted!r}", field="addresses", value=place
     )
 
 
 def check_address(address: str) -> None:
-    """Raises ContextInvalid if a gateway's address is not `host:port`."""
+    """Raise ContextInvalid unless the gateway address has the form `host:port`."""
     check_no_url(address)
     host, _, port = address.rpartition(":")
     if not host or not (port.isascii() and port.isdecimal()) or not 0 < int(port) < 1 << 16 or not address.isprintable():
@@ -187,19 +189,19 @@ def check_address(address: str) -> None:
 
 
 def check_certificate(pem: str, source: str) -> None:
-    """Raises ContextInvalid if a text has no certificate in PEM. source: named in the error."""
+    """Raise ContextInvalid, mentioning `source`, unless the string has a PEM certificate and no private key."""
     if "PRIVATE KEY" in pem:
-        raise ContextInvalid(f"{source} has a private key. Clients need the certificate only", field="ca")
+        raise ContextInvalid(f"{source} contains a private key; clients need only the certificate", field="ca")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates_of(pem))
     except (ssl.SSLError, ValueError):
-        raise ContextInvalid(f"{source} is not a certificate in PEM", field="ca") from None
+        raise ContextInvalid(f"{source} is not a PEM certificate", field="ca") from None
 
 
 def _text(values: dict[str, Any], name: str) -> str:
     value = values.get(name, "")
     if not isinstance(value, str):
-        raise ContextInvalid(f"{name} must be a text", field=name)
+        raise ContextInvalid(f"{name} must be a string", field=name)
     return value.strip()
 
 

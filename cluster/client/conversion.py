@@ -1,4 +1,4 @@
-"""Converts JSON of a document to the types of a generated client."""
+"""Converts a document's JSON values to the types of a generated client."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from cluster.documents.state.blob import BlobReference
 
 
 def converted(value: Any, kind: Any) -> Any:
-    """The value as this type. Raises msgspec.ValidationError."""
-    # Not strict, because integers beyond 2**53 are text in JSON. Values whose type is text stay text.
+    """Convert a JSON value to the given type. Raises msgspec.ValidationError."""
+    # Not strict, because integers beyond 2**53 are encoded as strings. Values declared as strings are unaffected.
     return msgspec.convert(value, kind, strict=False, str_keys=True, dec_hook=_made)
 
 
 def _made(kind: type, value: Any) -> Any:
-    """Make values of types that msgspec does not know."""
+    """Decode a value of a type that msgspec does not support."""
     if kind is BlobReference:
         return BlobReference(value["hash"], value["size"], value["media_type"])
-    raise TypeError(f"{kind.__name__} is no type of a view")
+    raise TypeError(f"{kind.__name__} is not a supported type in a view")

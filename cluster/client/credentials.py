@@ -1,12 +1,12 @@
-"""How a client proves who it is, and how it knows that a gateway belongs to the cluster.
+"""Client authentication, and verification of the gateways' TLS certificates.
 
-A secure cluster wants a token, over TLS. A plain one believes the name that the client gives, on loopback.
+A secure cluster requires a token, sent over TLS. A plain cluster trusts the principal that a client claims, on loopback only.
 
-A token may come from a callable. It is called for the first connection, in time for the streams that are open, and again when
-its token has expired or was refused. If it fails or hangs, the client goes on and calls it again for the next attempt. The time
-in the token is only a hint for when to call, so a wrong clock does no harm.
+A token may come from a callable, which is called for the first connection, shortly before the token of an open stream expires,
+and after a token has expired or was rejected. If it fails or hangs, the client calls it again on the next attempt. The token's
+expiry time is only a hint for when to refresh, so an incorrect clock is harmless.
 
-Invariant: no log, no error and no `repr` shows a token.
+Invariant: tokens never appear in logs, errors or `repr` output.
 """
 
 from __future__ import annotations
@@ -37,24 +37,27 @@ from cluster.text_files import certificates_of, text_of
 logger = logging.getLogger(__name__)
 
 TOKEN_TIMEOUT_S: Final = 30.0
-"""Somebody may have to confirm a login."""
+"""Long enough for a user to confirm an interactive login."""
 RENEW_BEFORE_S: Final = 5.0
 CLUSTER_AUTHORITY: Final = ((("commonName", "Moot cluster"),),)
-"""The subject of each cluster's own authority: see `cluster.security.certificates`."""
+"""The subject of every cluster's own CA certificate; see `cluster.security.certificates`."""
 AUTHORITIES_REMEMBERED_MAX: Final = 64
 
 Token = str | Callable[[], str | Awaitable[str]]
-"""A token, or what returns one, or raises Unavailable if there is none yet. A function that is not async runs in a thread."""
+"""A token, or a function that returns one or raises Unavailable if it has none yet. A synchronous function runs in a thread."""
 Metadata = tuple[tuple[str, str], ...]
 
 
 class Credentials:
-    """What one client shows to gateways.
+    """The identity and TLS configuration with which a client connects to gateways.
 
-    principal: for a plain cluster. token: for a secure one. ca: the certificate (PEM) of the authority that signs those of the
-    gateways; empty for the public authorities that this machine knows. server_name: the name that their certificates must have,
-    if it is not that of the address. Connections use TLS if there is a token or a `ca`.
-    Raises ContextInvalid unless there is exactly one of principal and token, or for a principal that gRPC does not carry.
+    principal: the identity to claim in a plain cluster.
+    token: the token, or token source, for a secure cluster.
+    ca: the CA certificate (PEM) that verifies the gateways; empty to use the system's trust store.
+    server_name: the host name to verify certificates against, if it differs from the host in the address.
+
+    Connections use TLS if `token` or `ca` is set. Raises ContextInvalid unless exactly one of `principal` and `token` is given,
+    or if the principal is not valid in gRPC metadata.
     """
 
     def __init__(
@@ -67,9 +70,9 @@ class Credentials:
         clock_s: Callable[[], float] = time.time,
     ) -> None:
         if token is not None and principal:
-            raise ContextInvalid("the token says who the client is: leave out the principal", field="principal")
+            raise ContextInvalid("cannot use both a token and a principal: omit the principal", field="principal")
         if token is None and not principal:
-            raise ContextInvalid("a client needs a token, or for a plain cluster a principal", field="token")
+            raise ContextInvalid("a client requires a token, or a principal for a plain cluster", field="token")
         self.ca = ca
         self.server_name = server_name
         self.secure = bool(ca) or token is not None
@@ -87,23 +90,25 @@ class Credentials:
             self._metadata = _shown(token)
 
     def of_user(self, principal: str, token: Token | None) -> Credentials:
-        """Those of another user of the same cluster. Raises ContextInvalid for a kind that the cluster does not take."""
+        """Return credentials for another user of the same cluster. Raises ContextInvalid if they do not suit the cluster's
+        mode.
+        """
         if self._token is not None and token is None:
             if not principal:
                 raise ContextInvalid(
-                    "for whom? Name the user, or give the user's own token: acting_as(token=...)", field="token"
+                    "no user was specified: pass a principal, or the user's own token with acting_as(token=...)", field="token"
                 )
             return Delegated(self, principal)
         if self._token is None and token is not None:
-            raise ContextInvalid("a plain cluster takes no token: name the user, acting_as(principal)", field="principal")
+            raise ContextInvalid("a plain cluster does not accept tokens: use acting_as(principal)", field="principal")
         return Credentials(principal=principal, token=token, ca=self.ca, server_name=self.server_name, clock_s=self._clock_s)
 
     def tls(self) -> ssl.SSLContext | None:
-        """For a TLS connection; None for one without."""
+        """Return the TLS context, or None for plaintext connections."""
         return _trusting(self.ca) if self.secure else None
 
     async def metadata(self) -> Metadata:
-        """What to send with each call. Raises Unavailable if there is no token at the moment."""
+        """Return the metadata to send with each call. Raises Unavailable if no token is currently available."""
         if not callable(self._token):
             return self._metadata
         async with self._getting:
@@ -113,12 +118,13 @@ class Credentials:
 
     @property
     def renewable(self) -> bool:
-        """Whether there may be a newer token."""
+        """Whether the token can be refreshed."""
         return callable(self._token)
 
     async def newer_token(self, expires_s: float) -> str:
-        """A token for an open stream, before its own expires. Another stream may have got it already. expires_s: Unix seconds.
-        Raises Unavailable if there is none at the moment.
+        """Return a replacement for a stream's token, which expires at `expires_s` (Unix seconds).
+
+        Reuses a newer token that another stream has already fetched. Raises Unavailable if none is currently available.
         """
         assert callable(self._token)
         async with self._getting:
@@ -132,7 +138,7 @@ class Credentials:
         return token
 
     def refused(self, metadata: Metadata, error: Exception) -> bool:
-        """A gateway has answered a call with `metadata` by `error`. Returns whether a new token may help."""
+        """Record that a call with `metadata` failed with `error`. Returns whether a new token may help."""
         if not isinstance(error, Unauthenticated | TokenExpired) or not callable(self._token):
             return False
         if self._metadata == metadata:
@@ -140,7 +146,7 @@ class Credentials:
         return True
 
     def is_final(self, error: Exception) -> bool:
-        """Whether no later attempt can succeed after this error, because the token is and stays wrong."""
+        """Whether retrying is pointless, because the token is invalid and cannot be refreshed."""
         return isinstance(error, Unauthenticated) and isinstance(self._token, str) and error.details.get("cause") not in PASSING
 
     async def _get(self, source: Callable[[], str | Awaitable[str]]) -> str:
@@ -151,17 +157,20 @@ class Credentials:
             _shown(token)
         except Unavailable:
             raise
-        except Exception as error:  # whatever the application's code raises
-            # Its text may quote a secret. The application gets the error itself, as the cause.
+        except Exception as error:  # the application's token source may raise anything
+            # The message may contain a secret, so log only the type. The application receives the error as the cause.
             why = error.message if isinstance(error, ContextInvalid) else type(error).__name__
-            logger.log(logging.INFO if self._failing else logging.WARNING, "there is no token: %s", why)
+            logger.log(logging.INFO if self._failing else logging.WARNING, "cannot obtain a token: %s", why)
             self._failing = True
-            raise Unavailable(f"there is no token: {why}") from error
+            raise Unavailable(f"cannot obtain a token: {why}") from error
         self._failing = False
         return token
 
     async def _in_thread(self, source: Callable[[], str | Awaitable[str]]) -> str | Awaitable[str]:
-        """Call a function that may block. If it hangs, later attempts wait for the same call: it costs one thread, not many."""
+        """Call a blocking token source in a thread.
+
+        If it hangs, later attempts join the same call instead of leaking threads.
+        """
         if self._calling is None:
             self._calling = asyncio.ensure_future(asyncio.to_thread(source))
         calling = self._calling
@@ -173,7 +182,7 @@ class Credentials:
 
 
 class Delegated(Credentials):
-    """Those of a user for whom a client acts by its role in a secure cluster: the client's own, and the name of the user."""
+    """Credentials for acting as another user through the delegate role: the client's own token plus the user's principal."""
 
     def __init__(self, own: Credentials, user: str) -> None:
         self._own = own
@@ -198,7 +207,7 @@ class Delegated(Credentials):
         return self._own.refused(metadata[:-1], error)
 
     def is_final(self, error: Exception) -> bool:
-        """See Credentials.is_final. It is final, too, that a client has lost its role."""
+        """Like Credentials.is_final, but also true if the client has lost its delegate role."""
         return self._own.is_final(error) or (isinstance(error, Unauthenticated) and error.details.get("cause") == "header")
 
 
@@ -210,7 +219,7 @@ def credentials_of(
     context: Context | None,
     server_name: str = "",
 ) -> tuple[tuple[str, ...], Credentials]:
-    """The gateways and credentials for the arguments of `connect`. What is given replaces what the context has.
+    """Resolve the arguments of `connect` to gateway addresses and credentials. Explicit arguments override the context.
 
     Raises ContextInvalid.
     """
@@ -228,13 +237,13 @@ def credentials_of(
             principal = principal or context.principal
     if not addresses:
         raise ContextInvalid(
-            "a client needs the address of a gateway, or a context: `moot up` writes .moot/context.toml", field="addresses"
+            "a client requires a gateway address or a context: `moot up` writes .moot/context.toml", field="addresses"
         )
     return addresses, Credentials(principal=principal, token=token, ca=authority, server_name=server_name)
 
 
 def certificate_of(ca: str | os.PathLike[str]) -> str:
-    """The certificate in a text or a file. Raises ContextInvalid."""
+    """Load and validate a certificate that is given as PEM text or as a file path. Raises ContextInvalid."""
     source, text = "ca", str(ca)
     if "-----BEGIN" not in text:
         source = str(ca)
@@ -243,44 +252,46 @@ def certificate_of(ca: str | os.PathLike[str]) -> str:
         except OSError as error:
             raise ContextInvalid(f"cannot read {source}: {error.strerror}", field="ca") from None
         except UnicodeDecodeError:
-            raise ContextInvalid(f"{source} is not a certificate in PEM", field="ca") from None
+            raise ContextInvalid(f"{source} is not a PEM certificate", field="ca") from None
     check_certificate(text, source)
     return text
 
 
 def from_command(command: str) -> Callable[[], str]:
-    """A source of tokens: a command that prints one. It runs without a shell. Raises ContextInvalid."""
+    """Return a token source that runs a command, without a shell, and reads its output. Raises ContextInvalid."""
     try:
         arguments = shlex.split(command)
     except ValueError:
         arguments = []
     if not arguments:
-        raise ContextInvalid(f"{command!r} is not a command", field="token_command")
+        raise ContextInvalid(f"{command!r} is not a valid command", field="token_command")
 
     def run() -> str:
         try:
             done = subprocess.run(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, timeout=TOKEN_TIMEOUT_S)
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise ContextInvalid(f"{arguments[0]} did not run: {type(error).__name__}", field="token_command") from None
+            raise ContextInvalid(f"cannot run {arguments[0]}: {type(error).__name__}", field="token_command") from None
         if done.returncode:
-            raise ContextInvalid(f"{arguments[0]} ended with {done.returncode}", field="token_command")
+            raise ContextInvalid(f"{arguments[0]} exited with code {done.returncode}", field="token_command")
         try:
             return text_of(done.stdout)
         except UnicodeDecodeError:
-            raise ContextInvalid(f"{arguments[0]} printed no text", field="token_command") from None
+            raise ContextInvalid(f"the output of {arguments[0]} is not valid text", field="token_command") from None
 
     return run
 
 
 @functools.lru_cache(maxsize=AUTHORITIES_REMEMBERED_MAX)
 def _trusting(ca: str) -> ssl.SSLContext:
-    """Clients of one cluster share it: with the authorities that a machine knows it takes a megabyte."""
+    """Return a cached TLS context. Clients share it, because a context with the system's trust store takes a megabyte."""
     return tls_context(ca)
 
 
 def tls_context(ca: str | None, *, names: bool = True) -> ssl.SSLContext:
-    """ca: the authority; empty for those that this machine knows, and None to accept every certificate. names: whether the
-    certificate must have the server's name.
+    """Create a client TLS context.
+
+    ca: the CA certificate; empty to use the system's trust store, or None to accept any certificate.
+    names: whether to verify the server's host name.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(["h2"])
@@ -290,7 +301,7 @@ def tls_context(ca: str | None, *, names: bool = True) -> ssl.SSLContext:
     elif ca:
         context.load_verify_locations(cadata=certificates_of(ca))
         if all(each["subject"] == CLUSTER_AUTHORITY for each in context.get_ca_certs()):
-            # All keys of a cluster are of this type. With OpenSSL's list of all, handshakes cost both sides four times as much.
+            # All cluster keys use this curve. With OpenSSL's default list, a handshake costs both sides four times as much.
             context.set_ecdh_curve("prime256v1")
     else:
         context.load_default_certs()
@@ -298,7 +309,10 @@ def tls_context(ca: str | None, *, names: bool = True) -> ssl.SSLContext:
 
 
 class Claims(msgspec.Struct, frozen=True):
-    """What a token says about itself. Nobody has checked it. exp: when it expires, in Unix seconds; infinite if not said."""
+    """The unverified claims of a token.
+
+    exp: the expiry time in Unix seconds; infinite if the token has none.
+    """
 
     sub: str = ""
     authority: str = ""
@@ -306,7 +320,7 @@ class Claims(msgspec.Struct, frozen=True):
 
 
 def claims_of(token: str) -> Claims:
-    """What a token says. A token may be of another kind than JWT; then it says nothing."""
+    """Decode a token's claims without verifying them. A token that is not a JWT yields empty claims."""
     try:
         claims = token.split(".")[1]
         return msgspec.json.decode(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)), type=Claims)
@@ -315,23 +329,23 @@ def claims_of(token: str) -> Claims:
 
 
 def _named(principal: str) -> Metadata:
-    """Raises ContextInvalid for a principal that gRPC does not carry."""
+    """Return the metadata that claims a principal. Raises ContextInvalid if it is not valid in gRPC metadata."""
     if not principal.isascii():
         raise ContextInvalid(
-            f"clients name principals in ASCII, as gRPC wants it, and {principal!r} is not: take the number of the account",
+            f"principal {principal!r} must be ASCII to be sent in gRPC metadata: use an account ID instead",
             field="principal",
         )
     return (("moot-principal", principal),)
 
 
 def _bare(token: str) -> str:
-    """A token without what files have around it: lines, and the mark of an encoding."""
+    """Strip the whitespace and byte order mark that may surround a token read from a file."""
     return token.strip("\ufeff" + string.whitespace)
 
 
 def _shown(token: str) -> Metadata:
-    """Raises ContextInvalid if a text cannot be a token."""
+    """Return the authorization metadata for a token. Raises ContextInvalid if the token is malformed."""
     bare = _bare(token)
     if not bare or not bare.isascii() or not bare.isprintable() or " " in bare:
-        raise ContextInvalid("a token is one word of ASCII letters, digits and signs", field="token")
+        raise ContextInvalid("a token must be non-empty printable ASCII without spaces", field="token")
     return (("authorization", f"Bearer {bare}"),)

@@ -1,19 +1,19 @@
-"""`TextEditor`: edits a text of a document together with other people.
+"""`TextEditor`: collaborative editing of a document's Text field.
 
     async with client.document("text", "notes").edit_text("body") as editor:
-        editor.insert(len(editor.text), "and more")     # shown at once in editor.text
-        await editor.settled()                          # now it is part of the document
+        editor.insert(len(editor.text), "and more")     # visible immediately in editor.text
+        await editor.settled()                          # now committed to the document
 
-Edits of others arrive by themselves. Only one edit is in flight at a time, and later input goes with the next edit. So a fast
-writer sends one message for each round trip, not for each keystroke.
+Remote edits are applied automatically. Only one edit is in flight at a time, and later input is batched into the next edit, so
+a fast typist sends one message per round trip rather than one per keystroke.
 
-The class of the document must have a channel for edits with two parameters, and give them to `Text.edit`:
-`patches: list[{at, delete, insert}]`, applied one after the other, and `base: int`, the index of the text that they start from.
-`cluster.examples.text` is such a class. A text in a row is named by its path, and its channel also takes the name of the row:
+The document class must have an edit channel that passes two parameters to `Text.edit`: `patches: list[{at, delete, insert}]`,
+which are applied in order, and `base: int`, the document index that they are based on. `cluster.examples.text` is an example. A
+text inside a row is identified by its path, and its channel also takes the row's ID:
 
     client.document("board", "red").edit_text(["cards", card, "body"], parameters={"card": card})
 
-This module sends and receives. local_text.py merges the edits.
+This module handles the I/O, and local_text.py merges the edits.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
 
 
 class TextEditor:
-    """Edits one text for one author. `Document.edit_text` makes it. Use it in one event loop.
+    """A collaborative editor for one Text field, created by `Document.edit_text`. Use it from a single event loop.
 
-    If the editing ends because of an error (the document was deleted, the gate closed, an edit was refused), the next call
+    If the editor fails, for example because the document was deleted, access was revoked or an edit was refused, the next call
     raises that error.
     """
 
@@ -64,19 +64,19 @@ class TextEditor:
 
     @property
     def text(self) -> str:
-        """The text as the author sees it: the document's text with all local edits."""
+        """The local text: the document's text with all local edits applied."""
         return self._open().text
 
     @property
     def position(self) -> Position:
-        """The document's position that the text includes."""
+        """The latest document position that the local text includes."""
         return Position(self._epoch, self._open().base)
 
     def splice(self, at: int, delete: int = 0, insert: str = "") -> None:
-        """Delete `delete` code points at `at`, and insert `insert` there.
+        """Delete `delete` code points at offset `at`, and insert `insert` in their place.
 
-        Raises IndexError if the place is outside the text, WrongLoop, or the error that ended the editing. Then nothing is
-        changed.
+        Raises IndexError if the range is outside the text, WrongLoop, or the error that stopped the editor. In all these cases,
+        the text is unchanged.
         """
         local = self._open()
         self._own_loop.check()
@@ -84,23 +84,23 @@ class TextEditor:
         self._moved.set()
 
     def insert(self, at: int, text: str) -> None:
-        """Insert text. Raises what `splice` raises."""
+        """Insert text at an offset. Raises the same errors as `splice`."""
         self.splice(at, 0, text)
 
     def delete(self, at: int, count: int = 1) -> None:
-        """Delete `count` code points. Raises what `splice` raises."""
+        """Delete `count` code points at an offset. Raises the same errors as `splice`."""
         self.splice(at, count)
 
     async def settled(self) -> None:
-        """Wait until the document has all local edits. Raises the error that ended the editing."""
+        """Wait until all local edits are committed. Raises the error that stopped the editor, if any."""
         await self._until(lambda: self._open().settled)
 
     async def reached(self, index: int) -> None:
-        """Wait until the text includes this index of the document. Raises the error that ended the editing."""
+        """Wait until the local text includes the given document index. Raises the error that stopped the editor, if any."""
         await self._until(lambda: self._open().base >= index)
 
     async def changed(self) -> None:
-        """Wait for any change of the text or of the edit in flight. Raises the error that ended the editing."""
+        """Wait until the text or the in-flight edit changes. Raises the error that stopped the editor, if any."""
         self._open()
         self._moved.clear()
         await self._moved.wait()
@@ -130,7 +130,7 @@ class TextEditor:
     def _open(self) -> LocalText:
         if self._failure is not None:
             raise self._failure
-        assert self._local is not None, "an editor is used within `async with`"
+        assert self._local is not None, "an editor must be used within `async with`"
         return self._local
 
     async def _until(self, reached: Callable[[], bool]) -> None:
@@ -165,24 +165,24 @@ class TextEditor:
         for step in self._path:
             text = text.get(step) if isinstance(text, dict) else None
         if not isinstance(text, str):
-            raise InvalidRequest(f"{self._document.id} shows no text {'/'.join(self._path)!r}")
+            raise InvalidRequest(f"{self._document.id} has no visible text field {'/'.join(self._path)!r}")
         position = change.position
         if self._local is None:
             self._local = LocalText(text, position.index)
             self._epoch = position.epoch
         elif position.epoch != self._epoch:
-            raise PositionRewound(f"{self._document.id} begins anew at {position}", current=position)
+            raise PositionRewound(f"{self._document.id} started a new epoch at {position}", current=position)
         else:
             self._show(self._local.changed(position.index, text, self._splices(change)))
         self._moved.set()
 
     def _splices(self, change: Change) -> list[Splice] | None:
-        """The splices of the text in a step of the document; None if the step does not have them."""
+        """Extract the text's splices from a change; None if the change replaces the text instead."""
         if change.patch is None:
             return None
         found: list[Splice] = []
         for operation in change.patch:
-            if f"{self._pointer}/".startswith(f"{operation['path']}/"):  # the text, or what it is in
+            if f"{self._pointer}/".startswith(f"{operation['path']}/"):  # the path is the text or one of its ancestors
                 if operation["op"] != "splice":
                     return None
                 found.append((operation["at"], operation["delete"], operation["insert"]))

@@ -1,7 +1,6 @@
-"""Converts errors of the protocol to exceptions: the classes of cluster.errors.
+"""Converts protocol errors to the exception classes of cluster.errors.
 
-A refusal that the author of a document declared becomes a Refusal, or the author's own class if the application has given it to
-`connect`.
+A refusal that a document declares is raised as Refusal, or as the author's own class if that was passed to `connect`.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ _DETAILS_METADATA: Final = "grpc-status-details-bin"
 
 
 class TypedRefusal(Exception):
-    """The base class of refusals in generated clients. Its text is the author's.
+    """The base class of the refusal exceptions in generated clients. Its message is the one that the document supplied.
 
     argument_types: the types of the constructor's arguments, in order.
     """
@@ -46,22 +45,22 @@ class TypedRefusal(Exception):
 
 
 def error_of(failure: Failure, refusals: Mapping[str, type[Exception]] = NO_REFUSALS) -> Exception:
-    """The exception for a failure of an operation or a watch.
+    """Return the exception for a failed operation or watch.
 
-    refusals: classes of authors by name. A refusal with one of these names is raised as that class, as in the document.
+    refusals: the document's refusal classes, by name. A refusal with one of these names becomes an instance of that class.
     """
     if failure.reason != HandlerRefused.reason:
         return session_error_of(failure)
     refusal = refusal_of(failure.message, failure.retry_after_ms, failure.details)
     author = refusals.get(refusal.name)
-    if author is None or "arguments" not in refusal.details:  # a gRPC status leaves them out if they are too long
+    if author is None or "arguments" not in refusal.details:  # a gRPC status omits arguments that are too long
         return refusal
     arguments = refusal.arguments
     if issubclass(author, TypedRefusal):
         try:
             typed = [converted(*each) for each in zip(arguments, author.argument_types, strict=False)]
         except msgspec.ValidationError:
-            return refusal  # of a later version of the document, which has other arguments
+            return refusal  # a later version of the document changed the arguments
         arguments[: len(typed)] = typed
     error = author(*arguments)
     BaseException.__setattr__(error, "__cause__", refusal)  # it may be a frozen dataclass
@@ -69,7 +68,7 @@ def error_of(failure: Failure, refusals: Mapping[str, type[Exception]] = NO_REFU
 
 
 def error_of_rpc(error: RpcError) -> ClusterError:
-    """The exception for a failed RPC: from its ErrorInfo if Moot has answered, else from the gRPC status code."""
+    """Return the exception for a failed RPC, based on its ErrorInfo if Moot responded, or else on its gRPC status code."""
     failure = _failure_in(error)
     if failure is not None and failure.reason == HandlerRefused.reason:
         return refusal_of(failure.message, failure.retry_after_ms, failure.details)
@@ -83,8 +82,8 @@ def error_of_rpc(error: RpcError) -> ClusterError:
     if code in (StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.INTERNAL):
         return Unavailable(text, applied=Applied.UNKNOWN)
     if code is StatusCode.UNIMPLEMENTED:
-        return RejectedError(f"the server does not know this call: {text}")
-    return OutcomeUnknown("no answer came in time" if code is StatusCode.DEADLINE_EXCEEDED else text)
+        return RejectedError(f"the server does not implement this call: {text}")
+    return OutcomeUnknown("the deadline expired before a response arrived" if code is StatusCode.DEADLINE_EXCEEDED else text)
 
 
 def _failure_in(error: RpcError) -> Failure | None:

@@ -1,16 +1,16 @@
-"""`Handle`: the base class of generated typed clients. Channels of the document are methods, and its view has a type.
+"""`Handle`: the base class of generated typed clients, which expose channels as methods and return typed views.
 
     cards = Cards(client.document("cards", "table"))      # Cards comes from `moot space schema cards --format python`
     await cards.play(rank="8", suit="hearts", call="spades")
     async with cards.watch() as watch:
         async for view in watch:
             print(view["turn"])
-            for event in cards.events(watch):            # if the class emits something
+            for event in cards.events(watch):            # if the document emits events
                 print(event.name, event.value)
-    await market.read(arguments={"depth": {"count": 5}, "trades": {"latest": 200}})     # of views and windows, if it has any
+    await market.read(arguments={"depth": {"count": 5}, "trades": {"latest": 200}})     # arguments for views and windows
 
-Answers and views are converted from JSON to the types of the schema: datetime, Decimal, integers of 64 bits. Each step converts
-the whole view. For large documents use `Document.watch`, whose steps share the unchanged parts.
+Results and views are converted from JSON to the schema's types, such as datetime, Decimal and 64-bit integers. A typed watch
+converts the whole view on every change. For large documents use `Document.watch`, whose views share unchanged parts.
 """
 
 from __future__ import annotations
@@ -39,30 +39,32 @@ ArgumentsT = TypeVar("ArgumentsT", bound=Mapping[str, object])
 
 
 class ClientOutdated(ClusterError):
-    """What the document takes, shows or answers does not fit this generated client. Generate the client anew.
+    """The document's schema no longer matches this generated client; regenerate the client.
 
-    applied: YES if it is the answer to something that was done all the same.
+    applied: YES if the operation was executed and only its result could not be converted.
     """
 
     def __init__(self, space: str, misfit: str, applied: Applied = Applied.NO) -> None:
         command = f"moot space schema {space or 'SPACE'} --format python"
-        super().__init__(f"the document does not fit this generated client: {misfit}. Generate it anew: {command}", space=space)
+        super().__init__(f"this generated client does not match the document: {misfit}; regenerate it: {command}", space=space)
         self.applied = applied
 
 
 class ParametersOutdated(ClientOutdated, InvalidPayload):
-    """The document's message has other parameters than this generated client knows."""
+    """The parameters of the document's channel differ from those in this generated client."""
 
 
 class MessageOutdated(ClientOutdated, UnknownChannel):
-    """The document has no such message any more."""
+    """The document no longer has a channel that this generated client uses."""
 
 
 class Handle(Generic[ViewT]):
-    """The base class of generated clients.
+    """The base class of generated typed clients.
 
-    view_type: the TypedDict of the view. result_types: the result type of each channel that has one; "" is the creation.
-    answer_types: the same for handlers of answers. event_types: by name, the type of each event and of its value.
+    view_type: the TypedDict of the view.
+    result_types: the result type of each channel that returns a value; the key "" stands for creation.
+    answer_types: the result type of each answer handler that returns a value.
+    event_types: the event class and value type of each event, by name.
     """
 
     view_type: ClassVar[Any]
@@ -74,7 +76,7 @@ class Handle(Generic[ViewT]):
         self.document = document
 
     async def read(self, *, consistency: Consistency = Consistency.LINEARIZABLE) -> ViewT:
-        """Read the view. Raises what Client.read raises, and ClientOutdated."""
+        """Read the view. Raises the same errors as Client.read, and ClientOutdated."""
         return await self._read(consistency, None)
 
     async def _read(self, consistency: Consistency, arguments: Mapping[str, object] | None) -> ViewT:
@@ -83,27 +85,27 @@ class Handle(Generic[ViewT]):
         return view
 
     async def blob(self, blob: BlobReference | str, *, consistency: Consistency = Consistency.LINEARIZABLE) -> Blob:
-        """Read a blob that the view shows, by its reference or its hash. Raises what Client.blob raises."""
+        """Download a blob that appears in the view, given its reference or hash. Raises the same errors as Client.blob."""
         return await self.document.blob(blob, consistency=consistency)
 
     async def upload(self, file: str | os.PathLike[str] | bytes | BinaryIO, media_type: str = "") -> Blob:
-        """Upload a file for the messages of the document. Raises what Client.upload raises."""
+        """Upload a file for use in messages to the document. Raises the same errors as Client.upload."""
         return await self.document.upload(file, media_type)
 
     async def delete(self) -> None:
-        """Delete the document. Raises what Client.delete raises."""
+        """Delete the document. Raises the same errors as Client.delete."""
         await self.document.delete()
 
     def watch(self) -> TypedWatch[ViewT]:
-        """Follow the document: `async with`, then `async for view in watch`. Raises what Watch raises, and ClientOutdated."""
+        """Subscribe to the document: `async with`, then `async for view in watch`. Raises ClientOutdated and Watch's errors."""
         return TypedWatch(self.document.watch(), self.view_type, self.document.id.space)
 
     def _events(self, watch: TypedWatch[ViewT]) -> list[Any]:
-        """The events of the last step that was taken, as the types of the schema."""
+        """Return the events of the last consumed change, converted to the schema's types."""
         made = []
         for passed in watch.passed:
             known = self.event_types.get(passed.name)
-            if known is not None:  # a later version of the class may emit more
+            if known is not None:  # a later version of the document may emit other events
                 event, value = known
                 made.append(event(passed.name, self._converted(passed.value, value), passed.position))
         return made
@@ -127,9 +129,9 @@ class Handle(Generic[ViewT]):
 
 
 class HandleWithArguments(Handle[ViewT], Generic[ViewT, ArgumentsT]):
-    """The base class of clients for documents whose views have parameters, or whose tables have windows.
+    """The base class of generated clients for documents that have parameterized views or windowed tables.
 
-    The arguments are `{view: {parameter: value}, table: {"latest": rows}}`. What is left out keeps its default.
+    Arguments have the form `{view: {parameter: value}, table: {"latest": rows}}`. Omitted arguments keep their defaults.
     """
 
     async def read(self, *, consistency: Consistency = Consistency.LINEARIZABLE, arguments: ArgumentsT | None = None) -> ViewT:
@@ -143,16 +145,19 @@ class HandleWithArguments(Handle[ViewT], Generic[ViewT, ArgumentsT]):
         consistency: Consistency = Consistency.LINEARIZABLE,
         arguments: ArgumentsT | None = None,
     ) -> Blob:
-        """See Handle.blob. arguments: those of the view that shows the blob."""
+        """Download a blob that appears in the view with these arguments. Raises the same errors as Client.blob."""
         return await self.document.blob(blob, consistency=consistency, arguments=plain(arguments))
 
     def watch(self, *, arguments: ArgumentsT | None = None) -> WatchWithArguments[ViewT, ArgumentsT]:
-        """See Handle.watch. `show` of the watch replaces the arguments."""
+        """Subscribe to the document with these arguments, like Handle.watch. The watch's `show` method replaces them."""
         return WatchWithArguments(self.document.watch(arguments=plain(arguments)), self.view_type, self.document.id.space)
 
 
 class TypedWatch(Generic[ViewT]):
-    """A Watch whose steps are typed views. passed: the events of the last step that was taken."""
+    """A document subscription that yields typed views.
+
+    passed: the events of the last consumed change.
+    """
 
     def __init__(self, watch: Watch, view_type: Any, space: str = "") -> None:
         self.passed: Sequence[PassedEvent] = ()
@@ -162,7 +167,7 @@ class TypedWatch(Generic[ViewT]):
 
     @property
     def position(self) -> Position | None:
-        """The position after the last step that was taken."""
+        """The document's position after the last consumed change."""
         return self._watch.position
 
     @property
@@ -193,15 +198,15 @@ class TypedWatch(Generic[ViewT]):
 
 
 class WatchWithArguments(TypedWatch[ViewT], Generic[ViewT, ArgumentsT]):
-    """A TypedWatch of a document whose views or tables take arguments."""
+    """A typed document subscription whose view and window arguments can be changed."""
 
     def show(self, arguments: ArgumentsT) -> None:
-        """Replace all arguments. If the document refuses them, the iteration raises InvalidArguments once, and may go on."""
+        """Replace all arguments. If the document rejects them, the iterator raises InvalidArguments once and can be resumed."""
         self._watch.show(plain(arguments))
 
 
 def fitting(value: Any, kind: Any, space: str, applied: Applied = Applied.NO) -> Any:
-    """The value as this type. Raises ClientOutdated."""
+    """Convert a JSON value to the given type. Raises ClientOutdated."""
     try:
         return converted(value, kind)
     except msgspec.ValidationError as error:
@@ -210,7 +215,7 @@ def fitting(value: Any, kind: Any, space: str, applied: Applied = Applied.NO) ->
 
 @contextmanager
 def taken(space: str) -> Iterator[None]:
-    """Raise ClientOutdated if the document does not take what this client knows. A wrong value is the caller's own mistake."""
+    """Translate an unknown channel or mismatched parameter names to ClientOutdated. Invalid values remain caller errors."""
     try:
         yield
     except InvalidPayload as error:
@@ -222,14 +227,18 @@ def taken(space: str) -> Iterator[None]:
 
 
 def payload_of(parameters: Mapping[str, Any], omitted: Sequence[str]) -> dict[str, Any]:
-    """The parameters in JSON form. Parameters in `omitted` that are None are not sent, so that the author's defaults apply."""
+    """Convert parameters to JSON form.
+
+    Those in `omitted` are dropped if they are None, so that the handler's defaults apply.
+    """
     return {name: plain(value) for name, value in parameters.items() if value is not None or name not in omitted}
 
 
 def plain(value: Any) -> Any:
-    """A value in the JSON form of the protocol.
+    """Convert a value to the protocol's JSON form.
 
-    Times have milliseconds, and integers that JSON readers would round are text. The JSON encoder converts all other types.
+    Times get millisecond precision, and integers that JSON parsers would round become strings. The JSON encoder converts all
+    other types.
     """
     if isinstance(value, int) and abs(value) > JSON_INT_MAX:
         return str(value)
@@ -237,7 +246,7 @@ def plain(value: Any) -> Any:
         moment = value.astimezone(UTC) if value.tzinfo else value
         return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     if isinstance(value, bytes):
-        return base64.b64encode(value).decode()  # a client takes bytes for an answer that is JSON already
+        return base64.b64encode(value).decode()  # `Client.answer` would treat raw bytes as encoded JSON
     if isinstance(value, Blob):
         return as_sent(value)
     if isinstance(value, Mapping):

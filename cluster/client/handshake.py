@@ -1,8 +1,7 @@
-"""Finds out why a connection to a gateway does not open: because the gateway does not know the client, or because the two sides
-do not agree about TLS.
+"""Diagnosis of failed connections to a gateway, which distinguishes authentication failures from TLS mismatches.
 
-The error of Python's `ssl` says what is wrong. Where there is none, because the client speaks plain text, the handshake is
-tried once more. That happens only after a first connection has failed.
+The `ssl` error usually identifies the cause. If there is none, because the client uses plaintext, this module attempts a
+diagnostic handshake. That happens only after a connection attempt has already failed.
 """
 
 from __future__ import annotations
@@ -21,36 +20,37 @@ from cluster.http2.status import RpcError
 
 TIMEOUT_S: Final = 2.0
 _WRONG_NAME: Final = (62, 64)
-"""X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH of OpenSSL."""
+"""OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH."""
 _WRONG_TIME: Final = (9, 10)
 """X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
 
 
 class HandshakeFailed(RejectedError):
-    """The client and the gateway do not agree about TLS, or the gateway does not prove that it belongs to the cluster.
+    """The TLS handshake failed: only one side uses TLS, or the gateway's certificate could not be verified.
 
-    cause: what is wrong with the certificate: `authority`, `name`, `time`; or who has no TLS: `plain_gateway`, `plain_text`.
-    address: of the gateway.
+    cause: a certificate problem (`authority`, `name`, `time`), or a gateway (`plain_gateway`) or client (`plain_text`) without
+    TLS.
+    address: the gateway's address.
     """
 
 
 async def why_failed(failed: RpcError, address: str, credentials: Credentials) -> ClusterError:
-    """Why a call to this gateway has failed, which may be the first one."""
+    """Return the error for a failed call, diagnosing TLS problems if the gateway never responded."""
     error = error_of_rpc(failed)
-    if isinstance(error, Unavailable) and error.applied is Applied.UNKNOWN:  # the gateway has not answered
+    if isinstance(error, Unavailable) and error.applied is Applied.UNKNOWN:  # the gateway did not respond
         return await _trouble_with(address, credentials, failed.__cause__) or error
     return error
 
 
 async def _trouble_with(address: str, credentials: Credentials, error: object) -> HandshakeFailed | None:
-    """Why no connection opens; None if it is not for TLS, for example because nothing listens there. error: if it is known."""
+    """Diagnose a failed connection, given its error if known. Returns None if the cause is unrelated to TLS."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         return None
     if not credentials.secure:
         certificate = await _shake(address, credentials.server_name, tls_context(None))
         if isinstance(certificate, OSError):
             return None
-        return _failed("plain_text", address, f"{address} speaks TLS: give the client the cluster's certificate, and a token")
+        return _failed("plain_text", address, f"{address} requires TLS: configure the cluster's CA certificate and a token")
     if error is None:
         error = await _shake(address, credentials.server_name, tls_context(credentials.ca))
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -59,7 +59,7 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
         return _failed(
             "plain_gateway",
             address,
-            f"{address} does not speak TLS: it belongs to a plain cluster, which wants a principal instead of a token",
+            f"{address} does not use TLS: it belongs to a plain cluster, which requires a principal instead of a token",
         )
     return None
 
@@ -67,7 +67,7 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
 async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertVerificationError) -> HandshakeFailed:
     if error.verify_code in _WRONG_TIME:
         return _failed(
-            "time", address, f"the certificate of {address} is not valid at the time that this machine's clock shows"
+            "time", address, f"the certificate of {address} is expired or not yet valid according to the local clock"
         )
     if error.verify_code in _WRONG_NAME:
         host = credentials.server_name or split_address(address)[0]
@@ -77,17 +77,17 @@ async def _untrusted(address: str, credentials: Credentials, error: ssl.SSLCertV
             if isinstance(certificate, OSError)
             else [name for kind, name in certificate.get("subjectAltName", ()) if kind != "URI"]
         )
-        known = f": it has {', '.join(names)}" if names else ""
+        known = f", only for {', '.join(names)}" if names else ""
         return _failed(
             "name",
             address,
-            f"the certificate of {address} does not have the name {host}{known}. Use one of its names, or add this one to the "
-            "setting client_names of that node",
+            f"the certificate of {address} is not valid for {host}{known}; use one of its names, or add this one to that "
+            "node's client_names setting",
         )
     if credentials.ca:
-        told = "was not signed by the authority that the client was given: that is of another cluster, or was replaced since"
+        told = "was not signed by the configured CA, which may belong to another cluster or have been rotated"
     else:
-        told = "was signed by an authority that this machine does not know: give the client the cluster's certificate"
+        told = "was signed by an unknown CA: configure the client with the cluster's CA certificate"
     return _failed("authority", address, f"the certificate of {address} {told}")
 
 
@@ -96,16 +96,16 @@ def _failed(cause: str, address: str, message: str) -> HandshakeFailed:
 
 
 async def _shake(address: str, name: str, context: ssl.SSLContext) -> dict[str, Any] | OSError:
-    """The gateway's certificate, as far as it was checked, or why there was no handshake. name: if it is not the address."""
+    """Attempt a handshake, and return the gateway's verified certificate or the error. `name` overrides the server name."""
     if address.startswith(UNIX) or proxy_for(address, os.environ) is not None:
-        return OSError("there is no direct way to this gateway")
+        return OSError("this gateway is not reachable by a direct TCP connection")
     try:
         host, port = split_address(address)
         async with asyncio.timeout(TIMEOUT_S):
             _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=name or host)
-    except OSError as error:  # also those of TLS, and TimeoutError
+    except OSError as error:  # includes TLS errors and TimeoutError
         return error
-    except ValueError as error:  # the address cannot be one, such as `db..example:7400`
+    except ValueError as error:  # a malformed address, such as `db..example:7400`
         return OSError(str(error))
     certificate: dict[str, Any] = writer.get_extra_info("peercert") or {}
     writer.transport.abort()

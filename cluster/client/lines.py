@@ -1,10 +1,10 @@
-"""The HTTP/2 connections of one client. The sessions of all its users share them.
+"""A client's pool of HTTP/2 connections, shared by the sessions of all its users.
 
-All users on a connection share one stream. Gateways of release 0.2 do not take that, and there each user has a stream. Either
-way a connection carries a limited number of users, so thousands of them have several, to one gateway after the other.
+The users on a connection are multiplexed over one stream, except with gateways of release 0.2, where each needs its own. Either
+way, a connection carries a limited number of users, so a client with thousands opens several, spread across gateways.
 
-A connection that has failed takes no new streams, because gRPC would pause before it tries again, and that takes longer than a
-failover. It ends with its last stream.
+A failed connection accepts no new streams, because gRPC's reconnect backoff would take longer than a failover. It is closed
+when its last stream ends.
 """
 
 from __future__ import annotations
@@ -22,16 +22,17 @@ from cluster.v1 import documents_pb2 as wire
 
 SESSION_METHOD: Final = "/cluster.v1.DocumentService/Session"
 STREAMS_MAX: Final = 960
-"""Gateways serve 1,024 streams of a connection, and as many users of a stream. The others are for single calls."""
+"""Gateways allow 1,024 streams per connection, and as many users per stream. The remainder is reserved for unary calls."""
 SessionCall = StreamCall | UserCall
-"""What carries a session: a stream of its own, or a part of one."""
+"""The transport of a session: a dedicated stream, or a share of a multiplexed one."""
 
 
 class Line:
-    """One connection to a gateway. It opens with its first stream.
+    """A pooled HTTP/2 connection to a gateway, which connects when its first stream starts.
 
-    streams: those that last, and users who share one.
-    serves: whether a session was opened over it. failed: whether it takes no new streams.
+    streams: the number of long-lived streams and multiplexed users.
+    serves: whether a session has been opened on the connection.
+    failed: whether the connection is closed to new streams.
     """
 
     __slots__ = ("_answered", "_is_asked", "_shared", "_takes_users", "address", "channel", "failed", "serves", "streams")
@@ -44,20 +45,20 @@ class Line:
         self.failed = False
         self._is_asked = False
         self._answered = asyncio.Event()
-        """Whether the first stream has opened, or failed."""
+        """Set once the first stream has opened or failed."""
         self._takes_users: bool | None = None
-        """Whether users may share a stream, if that is known."""
+        """Whether the gateway supports multiplexing users over one stream; None until known."""
         self._shared: SharedStream | None = None
 
     def call(self, metadata: Metadata) -> SessionCall:
-        """A stream for a session."""
+        """Start a dedicated stream for a session."""
         self._is_asked = True
         return self.channel.stream(
             SESSION_METHOD, wire.SessionRequest.SerializeToString, wire.SessionResponse.FromString, metadata
         )
 
     async def call_of_user(self, metadata: Metadata) -> SessionCall:
-        """The same for the session of a user, which may be a part of a stream. The first stream says whether it can be."""
+        """Start a user's session, multiplexed if the connection's first stream reported that the gateway supports it."""
         if self._is_asked:
             await self._answered.wait()
         if not self._takes_users:
@@ -67,7 +68,7 @@ class Line:
         return self._shared.join(metadata)
 
     def opened(self, opened: wire.Opened) -> None:
-        """A session was opened."""
+        """Record that a session was opened on this connection."""
         self.serves = True
         if self._takes_users is None:
             self._takes_users = opened.takes_users
@@ -77,22 +78,25 @@ class Line:
         self._takes_users = False
 
     def left(self) -> None:
-        """A session has ended, or was not opened."""
+        """Record that a session has ended or failed to open."""
         self.streams -= 1
         self._answered.set()
 
 
 class Lines:
-    """The connections of one client. credentials: those that decide whom a connection trusts."""
+    """A client's pool of HTTP/2 connections to gateways.
+
+    credentials: provide the TLS configuration for new connections.
+    """
 
     def __init__(self, credentials: Credentials) -> None:
         self._credentials = credentials
         self._lines: list[Line] = []
         self.cluster = ""
-        """The id of the cluster, as far as it is known."""
+        """The cluster ID; empty until known."""
 
     def take(self, address: str, beside: Line | None = None) -> Line:
-        """A connection to this gateway for one more stream, and not that `beside`. `leave` has to be called for it.
+        """Acquire a connection to a gateway for one more stream, excluding the connection `beside`. Release it with `leave`.
 
         Raises Unavailable.
         """
@@ -106,7 +110,7 @@ class Lines:
         return line
 
     async def leave(self, line: Line) -> None:
-        """A stream has ended. A connection without streams is closed, with the calls that are under way."""
+        """Release a connection. When its last stream ends, the connection is closed and its in-flight calls fail."""
         line.left()
         if not line.streams:
             self._lines.remove(line)
@@ -114,11 +118,11 @@ class Lines:
 
     @property
     def with_room(self) -> list[str]:
-        """Where sessions are open now, and further ones fit."""
+        """The addresses of the working connections that have capacity for more sessions."""
         return [line.address for line in self.serving if line.streams < STREAMS_MAX]
 
     def emptiest(self, addresses: list[str]) -> str:
-        """The gateway with the fewest streams of this client."""
+        """Return the address to which this client has the fewest streams."""
         streams: Counter[str] = Counter()
         for line in self._lines:
             streams[line.address] += line.streams
@@ -126,5 +130,5 @@ class Lines:
 
     @property
     def serving(self) -> list[Line]:
-        """Those over which sessions are open now."""
+        """The working connections that carry sessions."""
         return [line for line in self._lines if line.serves and not line.failed]

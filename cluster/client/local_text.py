@@ -1,13 +1,13 @@
-"""The local copy of a text that several people edit at the same time (operational transformation). Pure.
+"""The client side of operational transformation for a collaboratively edited text. This module performs no I/O.
 
-Local edits are shown at once and sent to the document later. At any time
+Local edits are visible immediately and sent to the document later. At any time:
 
-    local text = the document's text at index `base` + the edit in flight + edits that wait to be sent
+    local text = the document's text at index `base` + the edit in flight + edits waiting to be sent
 
-The document puts all edits into one order, and adjusts the places of each edit to the edits before it. The local copy adjusts
-the edits of others to its own by the same rules, so both end with the same text (Nichols et al., UIST 1995).
+The document orders all edits and transforms each against the edits before it. The client transforms remote edits against its
+own by the same rules, so both converge on the same text (Nichols et al., UIST 1995).
 
-Invariant: when no edit is in flight or waits, the local text is the document's text at `base`.
+Invariant: when no edit is in flight or waiting, the local text equals the document's text at `base`.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from cluster.documents.state.splices import Splice as Shape
 from cluster.documents.state.splices import rebase
 
 TYPED_MAX: Final = 256
-"""Splices in one edit. Further splices wait for the next edit."""
+"""The maximum number of splices in one edit. Further splices wait for the next edit."""
 
 SEARCHED_MAX: Final = 256
-"""The longest step of the document, in splices, in which the own edit is searched. In a longer one all count as others'."""
+"""The largest change, in splices, that is searched for the local edit. A larger change is treated as entirely remote."""
 
 Splice = tuple[int, int, str]
-"""(place, number of deleted characters, inserted text). Places count code points."""
+"""(offset, number of deleted characters, inserted text). Offsets count code points."""
 
 
 def applied(text: str, splices: Iterable[Splice]) -> str:
-    """The text after these splices. Each applies to the result of the one before it."""
+    """Apply splices to a text, each to the result of the previous one."""
     for at, delete, insert in splices:
         text = text[:at] + insert + text[at + delete :]
     return text
 
 
 def difference(old: str, new: str) -> list[Splice]:
-    """The one splice that turns `old` into `new`; an empty list if they are equal."""
+    """Return a single splice that turns `old` into `new`, or an empty list if they are equal."""
     if old == new:
         return []
     shorter = min(len(old), len(new))
@@ -51,9 +51,10 @@ def difference(old: str, new: str) -> list[Splice]:
 
 
 class LocalText:
-    """The text as its author sees it, with the edits that the document does not have yet.
+    """A client's copy of a collaboratively edited text, including its unacknowledged edits.
 
-    text: what the author sees. base: the index of the document's last state that is included.
+    text: the text that the local user sees.
+    base: the index of the latest document state that the text includes.
     """
 
     __slots__ = ("_answered", "_arrived", "_document", "_earliest_base", "_in_flight", "_sent", "_waiting", "base", "text")
@@ -71,11 +72,11 @@ class LocalText:
 
     @property
     def settled(self) -> bool:
-        """Whether the document has everything that was typed here."""
+        """Whether the document has applied all local edits."""
         return not self._in_flight and not self._waiting
 
     def splice(self, at: int, delete: int, insert: str) -> None:
-        """Edit the text. Raises IndexError, and changes nothing, if the place is outside the text."""
+        """Edit the text. Raises IndexError, and changes nothing, if the range is outside the text."""
         if at < 0 or delete < 0 or at + delete > len(self.text):
             raise IndexError(f"a splice of {delete} at {at} is outside the text of length {len(self.text)}")
         if not delete and not insert:
@@ -83,13 +84,13 @@ class LocalText:
         self.text = applied(self.text, [(at, delete, insert)])
         if self._waiting and not delete:
             last_at, last_delete, last_insert = self._waiting[-1]
-            if last_at + len(last_insert) == at:  # the author continues to type where the last splice ended
+            if last_at + len(last_insert) == at:  # merge with the previous splice when typing continues at its end
                 self._waiting[-1] = (last_at, last_delete, last_insert + insert)
                 return
         self._waiting.append((at, delete, insert))
 
     def take(self) -> list[Splice]:
-        """The splices to send now, as one edit of the text at `base`. Empty while an edit is in flight, or if there are none.
+        """Return the splices to send next, as one edit based on `base`. Empty if an edit is in flight or none is waiting.
 
         The caller must send them, and then call exactly one of `answered` and `refused`.
         """
@@ -101,17 +102,17 @@ class LocalText:
         return self._sent
 
     def answered(self, index: int) -> list[Splice]:
-        """The document has applied the edit in flight at `index`. Returns the same as `changed`."""
+        """Record that the document applied the in-flight edit at `index`. Returns the same as `changed`."""
         assert self._in_flight, "no edit is in flight"
         assert self._answered is None, "an edit is answered once"
         self._answered = index
         return self._take_in()
 
     def refused(self, earliest_base: int) -> list[Splice]:
-        """The document has refused the edit in flight because its base was too old.
+        """Record that the document refused the in-flight edit because its base was too old.
 
-        The edit waits again, before later edits, until the local text includes the document's state at `earliest_base`. Returns
-        the same as `changed`.
+        The edit returns to the front of the queue, and waits until the local text includes the document's state at
+        `earliest_base`. Returns the same as `changed`.
         """
         assert self._in_flight, "no edit is in flight"
         assert self._answered is None, "an edit is answered once"
@@ -122,16 +123,16 @@ class LocalText:
         return self._take_in()
 
     def changed(self, index: int, text: str, splices: list[Splice] | None) -> list[Splice]:
-        """Take a new state of the document: its text at `index`, and the splices that led to it, if they are known.
+        """Process a new document state: its text at `index` and, if known, the splices that produced it.
 
-        Returns the changes in the author's text, so that the caller can move cursors and selections. While an edit is in flight
-        it returns nothing: the new state may include that edit. `answered` or `refused` then returns the changes.
+        Returns the resulting changes to the local text, so that the caller can move cursors and selections. While an edit is in
+        flight, the new state may include that edit, so the changes are deferred until `answered` or `refused` returns them.
         """
         self._arrived.append((index, splices, text))
         return self._take_in()
 
     def _take_in(self) -> list[Splice]:
-        """Apply the states that have arrived, as far as it is known whether they include the edit in flight."""
+        """Apply the buffered states for which it is known whether they include the in-flight edit."""
         moved: list[Splice] = []
         while self._arrived and (not self._in_flight or self._answered is not None):
             index, splices, text = self._arrived.popleft()
@@ -147,17 +148,17 @@ class LocalText:
         return moved
 
     def _of_others(self, others: list[Splice]) -> list[Splice]:
-        """Apply splices of others, and adjust the own edits to them."""
+        """Apply remote splices, and transform the local edits against them."""
         self._sent, others = carry(self._sent, others)
         self._waiting, others = carry(self._waiting, others)
         self.text = applied(self.text, others)
         return others
 
     def _with_own(self, text: str, splices: list[Splice] | None) -> list[Splice]:
-        """Apply a step of the document that includes the edit in flight. All other splices of the step are of others.
+        """Apply a change that includes the in-flight edit. All its other splices are remote.
 
-        If the own edit cannot be found in the step (the view was replaced, or changes were merged), the whole difference counts
-        as an edit of others.
+        If the local edit cannot be found in the change, because the view was replaced or changes were coalesced, the whole
+        remaining difference is treated as a remote edit.
         """
         found = None if splices is None else _parted(self._sent, splices)
         if found is None:
@@ -172,7 +173,7 @@ class LocalText:
 
 
 def carry(own: list[Splice], others: list[Splice]) -> tuple[list[Splice], list[Splice]]:
-    """Adjust own splices to those of others, which come first in the document, and those of others to the own.
+    """Transform local and remote splices against each other. The remote splices come first in the document's order.
 
     See `splices.rebase`.
     """
@@ -186,7 +187,7 @@ def carry(own: list[Splice], others: list[Splice]) -> tuple[list[Splice], list[S
         for at, delete, inserts in parts
         if delete or (inserts and insert)
     ]
-    # The splices of others keep their order and insertions. Deletions may be split, and empty ones are dropped.
+    # Remote splices keep their order and insertions. Deletions may be split, and empty ones are dropped.
     inserting = [insert for insert in texts if insert]
     moved: list[Splice] = []
     for at, delete, inserted in after:
@@ -200,7 +201,7 @@ def _shapes(splices: list[Splice]) -> list[Shape]:
 
 
 def _parted(own: list[Splice], splices: list[Splice]) -> tuple[list[Splice], list[Splice]] | None:
-    """The splices before and after the own edit in a step of the document; None if the edit is not found."""
+    """Split a change into the splices before and after the local edit; None if the edit is not found."""
     if len(splices) > SEARCHED_MAX:
         return None
     for start in range(len(splices) + 1):

@@ -1,10 +1,10 @@
-"""Lets few streams of an event loop open at the same time.
+"""Limits the number of streams that the clients of one event loop open concurrently.
 
-To open a stream costs this process ten times as much as a message. When thousands open at once, each needs longer than its time
-limit, and all of that work is done in vain, again and again.
+Opening a stream costs this process ten times as much as sending a message. If thousands opened concurrently, every attempt
+would time out and be retried, and none would make progress.
 
-A gateway that hangs costs only time. So an opening that takes long lets the next one begin, and thousands of clients soon find
-out together that a gateway does not answer.
+Waiting for a hung gateway costs no CPU, so a slow attempt releases its permit early. Thousands of clients can then discover in
+parallel that a gateway is unresponsive.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from weakref import WeakValueDictionary
 
 OPENING_MAX: Final = 64
 HELD_S: Final = 1.0
-"""An opening keeps the next one waiting for so long at most. So 64 in a second begin in any case, which costs little."""
+"""The longest time that an attempt holds its permit. At least 64 attempts therefore start per second, which is cheap."""
 
 
 class Openings:
-    """The openings of one event loop."""
+    """A semaphore that limits concurrent connection attempts within one event loop."""
 
     def __init__(self) -> None:
         self._free = asyncio.Semaphore(OPENING_MAX)
 
     @classmethod
     def of_this_loop(cls) -> Openings:
-        """Those of the running loop. They stay for as long as somebody keeps them."""
+        """Return the running loop's limiter, which lives as long as a client references it."""
         loop = asyncio.get_running_loop()
         found = _of_loops.get(loop)
         if found is None:
@@ -34,13 +34,13 @@ class Openings:
         return found
 
     async def turn(self) -> Turn:
-        """Wait until a stream may be opened. Time limits begin afterwards."""
+        """Wait for a permit to open a stream. Start any timeout only after this returns."""
         await self._free.acquire()
         return Turn(self._free)
 
 
 class Turn:
-    """The right to open a stream now. `over` has to be called; after `HELD_S` that happens by itself."""
+    """A permit for one connection attempt. It is released by `over`, or automatically after `HELD_S`."""
 
     __slots__ = ("_free", "_timer")
 
@@ -49,7 +49,7 @@ class Turn:
         self._timer: asyncio.TimerHandle | None = asyncio.get_running_loop().call_later(HELD_S, self.over)
 
     def over(self) -> None:
-        """Let the next opening begin. Further calls do nothing."""
+        """Release the permit. Further calls have no effect."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

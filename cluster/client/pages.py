@@ -1,4 +1,4 @@
-"""Pages of a table that is seen through a window: arguments for the next or the previous page, made from what is shown now."""
+"""Pagination for windowed tables: computes the window arguments for the next or previous page."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 NAMED: Final = 8
-"""So many rows beside a page may go before it loses its place."""
+"""The number of row IDs in a cursor. The page keeps its place as long as one of these rows still exists."""
 
 
 def page_before(window: Mapping[str, Any], count: int | None = None) -> dict[str, Any] | None:
-    """The arguments for the rows before those that a window shows: `watch.show({"lines": page_before(watch.view["lines"])})`.
+    """Return the window arguments for the previous page: `watch.show({"lines": page_before(watch.view["lines"])})`.
 
-    count: of rows; None for as many as the window shows by itself. Returns None if there are no older rows.
+    count: the number of rows, or None for the window's default size.
+
+    Returns None if there are no older rows.
     """
     names = list(window["rows"])
     if not _older(window):
@@ -21,7 +23,7 @@ def page_before(window: Mapping[str, Any], count: int | None = None) -> dict[str
 
 
 def page_after(window: Mapping[str, Any], count: int | None = None) -> dict[str, Any] | None:
-    """The same for the rows after them. Returns None if there are no newer rows."""
+    """Return the window arguments for the next page, like `page_before`. Returns None if there are no newer rows."""
     names = list(window["rows"])
     if window["total"] == _older(window) + len(names):
         return None
@@ -29,6 +31,6 @@ def page_after(window: Mapping[str, Any], count: int | None = None) -> dict[str,
 
 
 def _older(window: Mapping[str, Any]) -> int:
-    """How many rows come before those that are shown. The newest rows are shown if the window does not say it."""
+    """Return the number of rows before the window. A window without `older` shows the newest rows."""
     older: int = window.get("older", window["total"] - len(window["rows"]))
     return older

@@ -1,8 +1,8 @@
-"""Finds the proxy for the address of a gateway, by the variables that gRPC's libraries read.
+"""Selects the proxy for a gateway address, using the environment variables that gRPC libraries read.
 
-`http_proxy` and `https_proxy` are for web pages. Such a proxy refuses the ports of a cluster, or cuts long streams. So they are
-ignored. Only `grpc_proxy` is obeyed, which is set for gRPC alone, with the exceptions of `no_grpc_proxy`, or else `no_proxy`.
-Calls to this machine never use a proxy.
+`http_proxy` and `https_proxy` are ignored, because web proxies tend to block a cluster's ports or cut off long-lived streams.
+Only `grpc_proxy` is used, with the exclusions in `no_grpc_proxy` or, if that is unset, `no_proxy`. Connections to this machine
+never use a proxy.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ EXCEPTIONS_VARIABLES: Final = ("no_grpc_proxy", "no_proxy")
 
 
 def proxy_for(address: str, environment: Mapping[str, str]) -> Proxy | None:
-    """The proxy for a gateway; None if it is called directly."""
+    """Return the proxy for a gateway, or None to connect directly."""
     named = environment.get(PROXY_VARIABLE)
     if not named or address.startswith(UNIX):
         return None
@@ -36,14 +36,16 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> Proxy | None:
     except ValueError:
         found = None
     if not found or url.scheme != "http":
-        logger.error("%s is not the URL of an HTTP proxy, and is not used", PROXY_VARIABLE)  # it may have a password
+        logger.error(
+            "ignoring %s, because it is not the URL of an HTTP proxy", PROXY_VARIABLE
+        )  # the value may contain a password
         return None
     user = unquote(url.netloc.rpartition("@")[0])
     return Proxy(found, port, user)
 
 
 def _covers(exception: str, host: str) -> bool:
-    """Whether a host is an exception: by the end of its name, or by its network."""
+    """Whether a `no_proxy` entry matches the host, by name suffix or by IP network."""
     if not exception:
         return False
     if host.lower().endswith(exception.lower()):

@@ -1,7 +1,7 @@
-"""Knows when a gateway last said something to any client of this event loop.
+"""Gateway liveness information, shared among all clients of an event loop.
 
-A crowd in one process waits for the same gateways. While one of them answers anybody, it does not hang, and the others need not
-ask. If each of thousands asked, and looked for another gateway, that would be more work than what they wait for.
+Many clients in one process often wait on the same gateways. As long as a gateway responds to any of them, the others need not
+probe it. If thousands of clients each probed and searched for another gateway, that would cost more than their actual requests.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ from weakref import WeakValueDictionary
 
 
 class Pulse:
-    """heard_ms: when the gateway last said something, by the clock of the event loop."""
+    """The liveness record of one gateway.
+
+    heard_ms: when any client last received data from the gateway, on the event loop's clock.
+    """
 
     __slots__ = ("__weakref__", "heard_ms")
 
@@ -22,14 +25,14 @@ class Pulse:
 
 
 class Pulses:
-    """Those of one event loop. They stay for as long as somebody keeps them."""
+    """A registry of gateway liveness records for one event loop. A record lives as long as a client references it."""
 
     def __init__(self) -> None:
         self._known: WeakValueDictionary[tuple[str, frozenset[str]], Pulse] = WeakValueDictionary()
 
     @classmethod
     def of_this_loop(cls) -> Pulses:
-        """Those of the running loop."""
+        """Return the running loop's registry."""
         loop = asyncio.get_running_loop()
         found = _of_loops.get(loop)
         if found is None:
@@ -37,8 +40,10 @@ class Pulses:
         return found
 
     def of(self, address: str, others: Iterable[str]) -> Pulse:
-        """The pulse of a gateway. others: those that it names. Behind the address of a load balancer they tell gateways apart,
-        because each names all but itself.
+        """Return the liveness record of a gateway.
+
+        others: the peers that the gateway advertises. Each gateway lists all but itself, so this distinguishes gateways that
+        share the address of a load balancer.
         """
         name = (address, frozenset(others))
         found = self._known.get(name)

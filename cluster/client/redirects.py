@@ -1,8 +1,7 @@
-"""Finds another gateway for a client's session: when its gateway does not reach the leader of a document or serves more clients
-than others, or when all gateways that the application has named have failed.
+"""Moves a session to another gateway when its gateway is overloaded or cannot reach a leader, or all configured ones fail.
 
-The present gateway names others to go to. `cluster.session.client_gateways` decides which of them to use; this module checks
-that the gateway takes connections, and then ends the present stream.
+The current gateway suggests alternatives, and `cluster.session.client_gateways` selects among them. This module checks that the
+selected gateway accepts connections, and then ends the current stream.
 """
 
 from __future__ import annotations
@@ -20,7 +19,10 @@ CONNECT_TIMEOUT_S = 1.0
 
 
 class Redirects:
-    """leave: ends the stream to a gateway, if there is one. The connection then opens a stream to the next address."""
+    """The handler of gateway redirects for one session, which probes the suggested gateways before switching.
+
+    leave: ends the stream to a gateway, if there is one. The session then reconnects to the next address.
+    """
 
     def __init__(self, gateways: Gateways, leave: Callable[[str], None]) -> None:
         self._gateways = gateways
@@ -28,14 +30,14 @@ class Redirects:
         self._task: asyncio.Task[None] | None = None
 
     def consider(self, refusal: Failure, here: str) -> None:
-        """Move to a gateway that reaches the leader. refusal: of an operation; it names them."""
+        """Move to one of the gateways that a failed operation suggests for reaching the leader."""
         named = refusal.details.get("gateways", "")
         self.go_on(named.split(",") if named else (), here, refusal.message)
 
     def go_on(self, named: Iterable[str], here: str, why: str) -> None:
-        """Start to move to one of the `named` gateways, unless the client has just left them.
+        """Start moving to one of the `named` gateways, skipping those that the client has recently left.
 
-        here: the address of the present gateway.
+        here: the address of the current gateway.
         """
         if self._task is not None and not self._task.done():
             return
@@ -45,7 +47,7 @@ class Redirects:
             self._task = asyncio.ensure_future(self._move(open_to, here))
 
     async def spare(self) -> str:
-        """A spare gateway that takes connections; empty if there is none. It is not tried again for a while."""
+        """Return a spare gateway that accepts connections, or an empty string. It is not selected again for a while."""
         spare = self._gateways.spare(_now_ms())
         tried = dict(zip(spare, await asyncio.gather(*map(_takes_connections, spare)), strict=True))
         chosen = next((address for address, works in tried.items() if works), "")
@@ -55,10 +57,10 @@ class Redirects:
         return chosen
 
     async def _move(self, named: list[str], here: str) -> None:
-        """Move to the first gateway that takes connections.
+        """Move to the first gateway that accepts connections.
 
-        If none does, the client cannot reach the addresses that the cluster names. Then it connects again to an address that
-        the application has given: behind a load balancer this may be another gateway.
+        If none does, the cluster's advertised addresses are unreachable from this client. The session then reconnects to a
+        configured address, which may lead to another gateway if it belongs to a load balancer.
         """
         for address in named:
             if await _takes_connections(address):
@@ -69,8 +71,8 @@ class Redirects:
         self._leave(here)
 
     async def stop(self) -> None:
-        """Cancel a move that has begun."""
-        task, self._task = self._task, None  # or its error would keep this object, and this object the error
+        """Cancel a move that is in progress."""
+        task, self._task = self._task, None  # avoids a reference cycle through the task's exception
         if task is not None:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)

@@ -1,4 +1,4 @@
-"""Renews the token of a user in time, so that the open streams go on."""
+"""Refreshes a user's token before it expires, so that open streams are not interrupted."""
 
 from __future__ import annotations
 
@@ -12,13 +12,17 @@ from cluster.errors import Unavailable
 from cluster.v1 import documents_pb2 as wire
 
 RENEWED_AT: Final = 0.75
-"""Of the time that is left of a token: then a newer one is sent."""
+"""The fraction of a token's remaining lifetime after which it is refreshed."""
 PAUSE_S: Final = 1.0
-"""At least. Some sources return the same token until it has almost expired."""
+"""The minimum delay between refreshes. Some sources return the same token until it has almost expired."""
 
 
 class Renewal:
-    """send: called with each newer token for the session's stream. further: the same for other streams of the user."""
+    """A background refresher for the token of one user's open streams.
+
+    send: sends a new token on the session's stream.
+    further: callbacks that send it on the user's other streams.
+    """
 
     def __init__(self, credentials: Credentials, send: Callable[[str], None]) -> None:
         self._credentials = credentials
@@ -27,19 +31,19 @@ class Renewal:
         self.further: set[Callable[[str], None]] = set()
 
     def begin(self, opened: wire.Opened) -> None:
-        """The gateway has taken a token, and says when that expires."""
+        """Schedule a refresh after the gateway has accepted a token and reported its expiry time."""
         self.stop()
         if opened.token_expires_ms and self._credentials.renewable:
             self._task = asyncio.ensure_future(self._renew(opened.token_expires_ms / 1000, opened.time_ms / 1000))
 
     def stop(self) -> None:
-        """The stream has ended. The next one begins with the newest token."""
+        """Cancel the refresh when the stream ends. The next stream starts with the latest token."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
 
     async def _renew(self, expires_s: float, now_s: float) -> None:
-        """Get a newer token, and ask again if there is none at the moment. The answer of the gateway begins the next round."""
+        """Fetch and send a new token, retrying until one is available. The gateway's response schedules the next refresh."""
         token, left_s = "", expires_s - now_s
         while not token:
             await asyncio.sleep(max(left_s * RENEWED_AT, PAUSE_S))

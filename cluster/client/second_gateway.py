@@ -1,8 +1,8 @@
-"""Finds another gateway while the present one says nothing.
+"""Hedging against an unresponsive gateway by health-checking the others.
 
-The silent one may hang, or only be busy. So the client connects to another one beside it, and asks there whether that gateway
-serves clients. It moves if the answer comes before any word of the silent one. In a busy cluster both are slow, and the
-connection that is there already is ahead. A wrong guess costs one connection, and few of them open at the same time.
+A silent gateway may be hung or merely busy. The client therefore keeps its stream and sends health checks to other gateways,
+and switches only if one responds before the silent gateway does. In a busy cluster both are slow, and the existing connection
+has a head start. A wrong guess costs one connection, and concurrent connection attempts are limited.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ logger = logging.getLogger(__name__)
 
 HEALTH_METHOD: Final = "/grpc.health.v1.Health/Check"
 SERVING: Final = b"\x08\x01"
-"""A `HealthCheckResponse` with the status SERVING. This client needs no other part of that protocol."""
+"""An encoded `HealthCheckResponse` with the status SERVING, the only part of that protocol that this client needs."""
 ANSWER_S: Final = 1.0
 PAUSE_S: Final = 0.5
-"""Between two rounds through all gateways, none of which serves clients."""
+"""The delay between rounds of health checks when no gateway is serving."""
 
 
 class SecondGateway:
-    """Looks for a gateway beside the present one.
+    """A background search for a healthy gateway while the current one is unresponsive.
 
-    is_silent: whether the connection over a line is still in use, and its gateway has said nothing yet. move: leaves it for the
-    gateway at an address.
+    is_silent: returns whether a connection is still in use and its gateway has still not responded.
+    move: switches the session to the gateway at an address.
     """
 
     def __init__(
@@ -46,22 +46,22 @@ class SecondGateway:
         self._openings = Openings.of_this_loop()
         self._search: asyncio.Task[None] | None = None
         self._found: Line | None = None
-        """The connection to the next gateway, until a stream of the session opens there."""
+        """The connection to the new gateway, held until the session opens a stream on it."""
 
     def look(self, present: Line) -> None:
-        """Begin to look for another gateway, unless that goes on already."""
+        """Start searching for another gateway, unless a search is already running."""
         if self._search is None or self._search.done():
             self._search = asyncio.ensure_future(self._look(present))
 
     async def let_go(self) -> None:
-        """The session has a stream of its own again, or needs none."""
+        """Release the held connection, once the session has a new stream or no longer needs one."""
         found, self._found = self._found, None
         if found is not None:
             await self._lines.leave(found)
 
     async def stop(self) -> None:
-        """Look no further."""
-        search, self._search = self._search, None  # or its error would keep this object, and this object the error
+        """Cancel the search."""
+        search, self._search = self._search, None  # avoids a reference cycle through the task's exception
         if search is not None:
             search.cancel()
             await asyncio.gather(search, return_exceptions=True)
@@ -79,22 +79,22 @@ class SecondGateway:
             await asyncio.sleep(PAUSE_S)
 
     def _others(self, here: str) -> list[str]:
-        """Where to ask, best first. Behind a load balancer the address of the present gateway may lead to another one."""
+        """Return the addresses to probe, best first. The current address is included in case it belongs to a load balancer."""
         now_ms = asyncio.get_running_loop().time() * 1000
         given = [address for address in self._gateways.next_given if address != here]
         return [*given, *self._gateways.spare(now_ms), here]
 
     async def _try(self, address: str, present: Line) -> bool:
-        """Move to this gateway if it serves clients before the present one says a word. Returns whether the search is over."""
+        """Switch to this gateway if it is serving and the current one is still silent. Returns whether the search is over."""
         try:
             line = self._lines.take(address, beside=present)
         except Unavailable:
-            return False  # the address cannot be one
+            return False  # the address is malformed
         try:
             if not await _serves(line.channel):
                 return False
             if self._is_silent(present):
-                logger.info("%s says nothing, and %s serves clients", present.address, address)
+                logger.info("gateway %s is unresponsive; switching to %s", present.address, address)
                 await self.let_go()
                 self._found = line
                 self._move(address)

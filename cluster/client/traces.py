@@ -1,6 +1,6 @@
-"""Passes on the traces of applications that use OpenTelemetry. Nothing here imports it: who has no trace pays nothing.
+"""Propagates OpenTelemetry trace context. OpenTelemetry is used only if the application has already imported it.
 
-The package that counts is `opentelemetry-api`, which does nothing itself. Applications choose what records their spans.
+Only `opentelemetry-api` is needed, which records nothing by itself. The application chooses the SDK and exporter.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ WORK: Final = "moot.work"
 
 
 def current() -> str:
-    """The `traceparent` of what the caller is doing; empty if nobody traces it."""
+    """Return the `traceparent` of the current span; empty if there is none."""
     api = sys.modules.get("opentelemetry.trace")
     if api is None:
         return ""
@@ -26,7 +26,7 @@ def current() -> str:
 
 @contextmanager
 def continued(traceparent: str, **about: str) -> Iterator[None]:
-    """Work for a document that asks. It has a span, in the trace of the command that asks."""
+    """Run a worker's processing of an ask in a span that continues the trace of the command that issued the ask."""
     if not traceparent or "opentelemetry.trace" not in sys.modules:
         yield
         return

@@ -1,4 +1,4 @@
-"""Sends a file to the cluster in parts, before a message names it."""
+"""Uploads a file to the cluster in chunks, before a message references it."""
 
 from __future__ import annotations
 
@@ -17,33 +17,36 @@ from cluster.errors import InvalidRequest, UploadLost
 
 PART_BYTES: Final = BLOB_BYTES_MAX
 ATTEMPTS_MAX: Final = 5
-"""Each time the leader of the document died, which happens once in a while."""
+"""An upload restarts whenever the shard's leader fails, up to this many attempts."""
 _SHOWN: Final = {
     **{f".{kind}": f"image/{kind}" for kind in ("avif", "webp")},
     **{f".{kind}": f"audio/{kind}" for kind in ("aac", "flac", "ogg", "wav")},
     ".m4a": "audio/mp4",
 }
-"""Types that nodes let browsers show and play. Other systems have other names for them, and slim containers none."""
+"""Media types that nodes let browsers display.
+
+System MIME tables name them inconsistently, and minimal containers omit them.
+"""
 
 
 def opened(file: str | os.PathLike[str] | bytes | BinaryIO) -> contextlib.AbstractContextManager[BinaryIO]:
-    """Raises OSError, or TypeError for a file that is open for text."""
+    """Return a binary stream for a path, bytes or an open file. Raises OSError, or TypeError for a file in text mode."""
     if isinstance(file, bytes | bytearray | memoryview):
         return io.BytesIO(file)
     if isinstance(file, str | os.PathLike):
         return open(file, "rb")
     if isinstance(file, io.TextIOBase):
-        raise TypeError('an upload takes bytes: open the file with "rb", or give sys.stdin.buffer')
+        raise TypeError('an upload requires bytes: open the file with "rb", or pass sys.stdin.buffer')
     return contextlib.nullcontext(file)
 
 
 def type_of(file: object) -> str:
-    """The media type that the name of a file tells."""
+    """Guess the media type from the file's name."""
     name = file if isinstance(file, str | os.PathLike) else getattr(file, "name", "")
     if not isinstance(name, str | os.PathLike):
         return DEFAULT_MEDIA_TYPE
     guessed, compression = mimetypes.guess_type(os.fspath(name))
-    if compression:  # `sales.csv.gz` is no text
+    if compression:  # `sales.csv.gz` is not text/csv
         return DEFAULT_MEDIA_TYPE
     return _SHOWN.get(os.path.splitext(name)[1].lower()) or guessed or DEFAULT_MEDIA_TYPE
 
@@ -51,13 +54,15 @@ def type_of(file: object) -> str:
 async def uploaded(
     send: Callable[[bytes], Awaitable[Any]], source: BinaryIO, media_type: str, on_progress: Callable[[int, int], None] | None
 ) -> Blob:
-    """The file as messages take it. send: sends a part, as `Read.upload` has it, and returns the answer. Raises what that
-    raises, and InvalidRequest if the gateway is older than this client.
+    """Upload a file if it is too large to inline, and return the Blob to use in messages.
+
+    send: sends one chunk, in the format of `Read.upload`, and returns the response.
+    Raises the errors of `send`, and InvalidRequest if the gateway is too old to support uploads.
     """
     try:
         start = source.tell()
         size = source.seek(0, io.SEEK_END) - start
-    except OSError:  # a pipe or a download: the size must be known first, and an upload may begin again
+    except OSError:  # buffer an unseekable source, because the size is needed up front and the upload may restart
         return await uploaded(send, io.BytesIO(source.read()), media_type, on_progress)
     source.seek(start)
     if size <= BLOB_BYTES_MAX:
@@ -79,7 +84,7 @@ async def _attempt(
     upload = secrets.token_hex(UPLOAD_DIGITS // 2)
     told = await send(msgspec.json.encode({"id": upload, "size": size}))
     if type(told) is not dict or told.get("upload") != upload:
-        raise InvalidRequest("a node of the cluster is of a release before 0.3, which takes no files of more than 256 KiB")
+        raise InvalidRequest("a node runs a release before 0.3, which does not accept files larger than 256 KiB")
     for offset in range(0, size, PART_BYTES):
         if on_progress is not None:
             on_progress(offset, size)

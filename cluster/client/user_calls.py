@@ -1,7 +1,6 @@
-"""One stream for all users of a client at a gateway.
+"""Multiplexes the sessions of a client's users over one stream to a gateway.
 
-A user's connection handles its part like a call of its own. All that users send in one turn of the event loop leaves in one
-frame.
+Each session uses its share as if it were a dedicated stream. All requests from one event loop iteration are sent in one frame.
 """
 
 from __future__ import annotations
@@ -20,13 +19,16 @@ from cluster.v1 import documents_pb2 as wire
 
 SESSIONS_METHOD: Final = "/cluster.v1.DocumentService/Sessions"
 FRAME_BYTES: Final = 256 * 1024
-"""A frame takes nothing further beyond this. What one user sends may be larger."""
+"""The size limit for batching requests into a frame. A single request may exceed it."""
 WAITING_BYTES_MAX: Final = 1024 * 1024
-"""With more than this waiting to leave, users wait before they send more."""
+"""The size of the send queue above which writers block."""
 
 
 class SharedStream:
-    """The stream. It ends with its last user. refused: called if the gateway ends it before it has answered anything."""
+    """A gRPC stream that carries the sessions of several users, and closes when the last one leaves.
+
+    refused: called if the gateway ends the stream without ever responding.
+    """
 
     def __init__(self, channel: Http2Channel, refused: Callable[[], None]) -> None:
         self._refused = refused
@@ -41,13 +43,13 @@ class SharedStream:
         self._tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
 
     def join(self, metadata: Metadata) -> UserCall:
-        """The part of one more user. metadata: as of a call of their own."""
+        """Add a user to the stream. `metadata` is what the user would send on a dedicated call."""
         self._last += 1
         user = self._users[self._last] = UserCall(self, self._last, metadata)
         return user
 
     def leave(self, number: int) -> None:
-        """A user is done."""
+        """Remove a user from the stream."""
         if self._users.pop(number, None) is None:
             return
         if self._users:
@@ -62,15 +64,15 @@ class SharedStream:
         self._call.cancel()
 
     def send(self, part: wire.UserRequest) -> None:
-        """Send something with the next frame."""
-        # Frames that follow each other are one frame with all that they have.
+        """Queue a request for the next frame."""
+        # Concatenated protobuf messages parse as one merged message, so each request can be serialized separately.
         data = wire.SessionsRequest(users=(part,)).SerializeToString()
         self._waiting.append(data)
         self._waiting_bytes += len(data)
         self._wanted.set()
 
     async def room(self) -> None:
-        """Wait while much waits to leave."""
+        """Block while the send queue is over its limit."""
         while self._waiting_bytes > WAITING_BYTES_MAX and not self.is_over:
             self._room.clear()
             await self._room.wait()
@@ -88,12 +90,12 @@ class SharedStream:
                 try:
                     await self._call.write(b"".join(parts))
                 except Exception:
-                    return  # whoever reads is told why
+                    return  # the reader reports the error
                 self._waiting_bytes -= size
                 self._room.set()
 
     async def _read(self) -> None:
-        """Pass on what comes, until the stream ends."""
+        """Dispatch responses to their users until the stream ends."""
         heard = False
         end: object
         try:
@@ -102,7 +104,7 @@ class SharedStream:
                 for part in response.users:
                     user = self._users.get(part.user)
                     if user is None:
-                        continue  # it was on its way when the user left
+                        continue  # the response was in flight when the user left
                     if part.HasField("error"):
                         del self._users[part.user]
                         user.put(error_of(decode_error(part.error)))
@@ -111,12 +113,12 @@ class SharedStream:
                 if not self._users:
                     break
             end = response
-        except Exception as error:  # of the transport
+        except Exception as error:  # a transport error
             end = error
         if not heard:
-            # Perhaps a proxy has led this stream to an older gateway than the one that said that it takes it.
+            # A proxy may have routed this stream to an older gateway than the one that advertised multiplexing.
             self._refused()
-            end = Unavailable("the gateway did not take the users' stream", applied=Applied.UNKNOWN)
+            end = Unavailable("the gateway did not accept the multiplexed stream", applied=Applied.UNKNOWN)
         users, self._users = self._users, {}
         for user in users.values():
             user.put(end)
@@ -125,7 +127,7 @@ class SharedStream:
 
 
 class UserCall:
-    """One user's part of a shared stream, with the methods of a call. At most one task reads, and one writes."""
+    """One user's share of a multiplexed stream, with the interface of a gRPC call. It allows one reader and one writer."""
 
     __slots__ = ("_came", "_metadata", "_number", "_stream", "_waiter")
 
@@ -133,12 +135,12 @@ class UserCall:
         self._stream = stream
         self._number = number
         self._metadata = metadata
-        """Until it was sent."""
+        """The user's credentials, cleared once they are sent with the first request."""
         self._came: deque[Any] = deque()
         self._waiter: asyncio.Future[None] | None = None
 
     async def write(self, request: wire.SessionRequest) -> None:
-        """Send a request. Returns when it is about to leave."""
+        """Queue a request, blocking while the send queue is full."""
         part = wire.UserRequest(user=self._number, request=request)
         if self._metadata:
             shown, self._metadata = dict(self._metadata), ()
@@ -148,24 +150,22 @@ class UserCall:
         await self._stream.room()
 
     async def read(self) -> Any:
-        """The next response, or None when the gateway has ended the stream with OK. Raises the error with which the session
-        has ended, or the stream.
-        """
+        """Return the next response, or None if the stream ended with OK. Raises the error that ended the session or stream."""
         while not self._came:
             self._waiter = asyncio.get_running_loop().create_future()
             await self._waiter
         came = self._came.popleft()
         if isinstance(came, Exception):
-            raise came.with_traceback(None)  # the same for all users
+            raise came.with_traceback(None)  # all users share this exception object
         return came
 
     def put(self, came: object) -> None:
-        """Something came for this user: a response, or the end."""
+        """Deliver a response, an error or the end of the stream to this user."""
         self._came.append(came)
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     def cancel(self) -> None:
-        """End the session of this user, and only that."""
+        """End this user's session without affecting the others."""
         self._stream.leave(self._number)
-        self.put(Unavailable("the stream was given up"))
+        self.put(Unavailable("the stream was cancelled"))

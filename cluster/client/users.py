@@ -1,10 +1,10 @@
-"""The other users for whom a client acts. Each has a session of its own, with all that it promises, over shared connections.
+"""Sessions for the other users that a client acts as. Each user has a full session, but connections are shared.
 
-A web application has many users, and each does something now and then. So a session has a stream only while its user needs one,
-and for a moment longer. Between two streams it keeps its numbers and positions. It is forgotten when nobody keeps the client of
-that user any more; then the next one begins anew.
+A web application has many users who are mostly idle, so a session holds a stream only while it is in use and briefly
+afterwards. Between streams, it keeps its sequence numbers and positions. It is discarded once no client for that user is
+referenced, and the next client starts a new session.
 
-An error that belongs to one user ends the session of that user alone.
+An error that is specific to one user ends only that user's session.
 """
 
 from __future__ import annotations
@@ -21,23 +21,26 @@ from cluster.errors import LeaderOutOfReach, Unavailable
 from cluster.http2.client import Http2Channel
 
 IDLE_S: Final = 30.0
-"""A stream ends when its user has done nothing for so long, at the latest after twice this time."""
+"""The interval between idle checks. A stream is closed after it has been idle for one to two intervals."""
 
 
 class UserConnection(Connection):
-    """The session of one user. It opens a stream when it is used. awake: has all that have a stream or want one."""
+    """The session of one user, which opens a stream on demand and closes it when idle.
+
+    awake: the shared set of sessions that have a stream or are opening one.
+    """
 
     def __init__(self, awake: set[UserConnection], *given: Any) -> None:
         super().__init__(*given)
         self._awake = awake
         self._called = False
-        """Whether somebody waits for the stream itself, and not for an answer."""
+        """Whether a caller is waiting for the stream itself rather than for a response."""
         self._uses = 0
         self._next_look: asyncio.TimerHandle | None = None
-        """When to find out whether the stream is still used."""
+        """The timer for the next idle check."""
 
     def channel(self) -> Http2Channel | None:
-        """See `Connection.channel`. A user needs no stream for single calls: any connection of the client will do."""
+        """See `Connection.channel`. Unary calls need no stream, so they can use any of the client's connections."""
         own = super().channel()
         if own is not None:
             return own
@@ -54,7 +57,7 @@ class UserConnection(Connection):
         return line
 
     def go_on_elsewhere(self, refusal: LeaderOutOfReach) -> None:
-        """See `Connection.go_on_elsewhere`. From then on, single calls go over the stream's own connection."""
+        """See `Connection.go_on_elsewhere`. Afterwards, unary calls use the connection of this user's own stream."""
         super().go_on_elsewhere(refusal)
         self._wake()
 
@@ -68,7 +71,7 @@ class UserConnection(Connection):
             self._begin()
 
     def _wake(self) -> None:
-        """Open a stream, although there is nothing to send."""
+        """Open a stream even though there is nothing to send."""
         self._called = self._call is None
         self._used()
 
@@ -77,12 +80,12 @@ class UserConnection(Connection):
 
     @property
     def _is_busy(self) -> bool:
-        """Whether somebody waits for an answer, or for news."""
+        """Whether the session has pending operations, watches or other streams."""
         return bool(self._futures or self._watches or self._session.queued or self.on_end)
 
     @property
     def _refusals_max(self) -> int:
-        return 1  # the client itself is served there
+        return 1  # the gateway already serves the parent client, so the rejection is specific to this user
 
     def _on_open(self) -> None:
         super()._on_open()
@@ -90,7 +93,7 @@ class UserConnection(Connection):
         self._look(-1)
 
     def _look(self, uses: int) -> None:
-        """End the stream if it was not used since the last look."""
+        """Close the stream if it has not been used since the previous check."""
         if self._next_look is not None:
             self._next_look.cancel()
             self._next_look = None
@@ -105,25 +108,28 @@ class UserConnection(Connection):
             self._next_look.cancel()
             self._next_look = None
         if self._is_needed():
-            self._begin()  # it was used while its stream ended
+            self._begin()  # the session was used while its stream was closing
         else:
             self._stop_timer()
             self._awake.discard(self)
 
 
 class Users:
-    """The users of one client. make: makes the session of a user with these credentials, and gives it the set of all awake."""
+    """A registry of the sessions of the users that one client acts as.
+
+    make: creates a user's session, given the shared set of active sessions and the user's credentials.
+    """
 
     def __init__(self, credentials: Credentials, make: Callable[[set[UserConnection], Credentials], UserConnection]) -> None:
         self._credentials = credentials
         self._make = make
         self._known: WeakValueDictionary[tuple[str, Token | None], UserConnection] = WeakValueDictionary()
-        """By what proves who they are. What a token says about itself proves nothing."""
+        """Sessions keyed by their credentials, because the unverified claims in a token cannot identify a user."""
         self._awake: set[UserConnection] = set()
         self._closed = False
 
     def session_of(self, principal: str, token: Token | None) -> UserConnection:
-        """The session of a user. Raises ContextInvalid, or Unavailable when the client was closed."""
+        """Return a user's session, creating it if necessary. Raises ContextInvalid, or Unavailable if the client is closed."""
         if self._closed:
             raise Unavailable("the client was closed")
         user = self._known.get((principal, token))
@@ -138,6 +144,6 @@ class Users:
         try:
             await asyncio.gather(*(user.stop() for user in users))
         except asyncio.CancelledError:
-            for user in users:  # some may not have begun to stop
+            for user in users:  # some may not have started to stop
                 user.stop_nowait()
             raise

@@ -1,4 +1,4 @@
-"""`Watch`: follows a document, and keeps its view up to date from the patches that arrive."""
+"""`Watch`: a subscription to a document, which keeps a local view up to date by applying patches."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _encode = msgspec.json.encode
 
 
 class Change:
-    """One step of a watched document.
+    """One update from a watched document.
 
-    position: the new position of the document. view: what the viewer may see now. It is never modified later; do not modify it
-    either, because steps share parts. patch: the operations since the step before; None with `reset`, when the view was
-    replaced. arguments: the number of the arguments that the view was made with, as `Watch.show` returns it; 0 for those of
-    `watch`. events: the events that handlers have emitted for this viewer since the step before, in order. Each is delivered at
-    most once.
+    position: the document's new position.
+    view: the viewer's current view. Treat it as immutable, because successive views share structure.
+    patch: the JSON Patch operations since the previous change; None if the view was replaced, in which case `reset` is true.
+    arguments: the version of the arguments that produced the view, as returned by `Watch.show`; 0 for the initial arguments.
+    events: the events emitted for this viewer since the previous change, in order. Each is delivered at most once.
     """
 
     __slots__ = ("arguments", "events", "patch", "position", "reset", "view")
@@ -51,10 +51,10 @@ class Change:
 
 
 class Arrivals:
-    """All that the connection has for a watch, until it is taken.
+    """The buffer of deltas and errors that a watch has received but not yet consumed.
 
-    The connection keeps this, and not the watch. So a watch that nobody holds any more is noticed, while a task that waits for
-    the next step is kept by what it waits for.
+    The connection references this buffer rather than the watch, so an abandoned watch can be garbage-collected, while a task
+    that is waiting for the next change stays alive.
     """
 
     __slots__ = ("closed", "deltas", "failure", "news", "refusals")
@@ -67,33 +67,33 @@ class Arrivals:
         self.refusals: dict[int, Failure] = {}
 
     def put(self, delta: Delta) -> None:
-        """The next step has arrived."""
+        """Buffer a delta."""
         self.deltas.append(delta)
         self.news.set()
 
     def refuse(self, version: int, failure: Failure) -> None:
-        """The document has refused these arguments."""
+        """Record that the document rejected this version of the arguments."""
         self.refusals[version] = failure
         self.news.set()
 
     def end(self, failure: Failure) -> None:
-        """The watch has failed and does not continue."""
+        """Record that the watch has failed permanently."""
         self.failure = failure
         self.news.set()
 
     def close(self) -> None:
-        """The watch was ended here."""
+        """Record that the application closed the watch."""
         self.closed = True
         self.deltas.clear()
         self.news.set()
 
 
 class Watch:
-    """Follows one document: `async for change in watch`. If the watch fails, the iteration raises the error.
+    """A subscription to one document: `async for change in watch`. If the watch fails, the iterator raises the error.
 
-    A slow application gets fewer, larger steps and never a backlog, because the server gets new credit only when a step is
-    taken. The watch ends with `async with` or `close()`, or when nobody holds it any more. One that is not read uses only the
-    memory of its credit.
+    A slow consumer receives fewer, larger changes instead of a growing backlog, because the server receives flow-control credit
+    only when a change is consumed. An unread watch therefore buffers no more than its credit. The watch ends when its `async
+    with` block exits, when `close()` is called, or when it is garbage-collected.
     """
 
     def __init__(
@@ -113,16 +113,16 @@ class Watch:
         self._asked = asked
         self._version = 0
         self.arrivals = Arrivals()
-        """For the connection."""
+        """The buffer that the connection fills."""
         self.view: Any = None
-        """The view after the last step that was taken. None if the watch continues after a position without its view."""
+        """The view after the last consumed change. None if the watch resumed from a position and no view was assigned."""
         self.position: Position | None = None
-        """The position after the last step that was taken."""
+        """The document's position after the last consumed change."""
 
     @property
     def behind(self) -> int:
-        """How many steps have arrived and were not taken. A program that acts on what it sees takes them first: while it waited
-        for its own messages, the document went on.
+        """The number of changes that have arrived but have not been consumed. Consume them before acting on the view, because
+        the document may have advanced while you were waiting for your own messages.
         """
         return len(self.arrivals.deltas)
 
@@ -154,11 +154,11 @@ class Watch:
         return Change(self.position, self.view, patch, delta.arguments, events_of(delta))
 
     def show(self, arguments: Mapping[str, Mapping[str, Any]]) -> int:
-        """Replace all arguments of views and windows: `{view: {parameter: value}, table: {"latest": rows}}`.
+        """Replace all arguments for views and table windows: `{view: {parameter: value}, table: {"latest": rows}}`.
 
-        Returns the number of these arguments. Changes whose `arguments` is at least this number are made with them, or with
-        later ones. If the document refuses the arguments, the iteration raises InvalidArguments once. You can continue the
-        iteration: the watch keeps its old arguments.
+        Returns the version of these arguments. A change whose `arguments` is at least this version reflects them, or later
+        ones. If the document rejects the arguments, the iterator raises InvalidArguments once. You can then continue iterating,
+        and the watch keeps its previous arguments.
         """
         self._check_use()
         self._version += 1
@@ -166,11 +166,11 @@ class Watch:
         return self._version
 
     def present(self, value: Mapping[str, Any] | None) -> None:
-        """Show a value to the other viewers of the document while this watch is open; None ends that.
+        """Publish a presence value to the document's other viewers for as long as this watch is open. None clears it.
 
-        The class of the document needs a `Presence` field, which has the values of all viewers in the view. The value is sent
-        again after a lost connection or a new leader. If values come faster than 30 in a second, some are skipped; the last one
-        is always shown. If the field refuses a value, the iteration raises InvalidPayload once.
+        The document class needs a `Presence` field, which exposes all viewers' values in the view. The value is resent after a
+        reconnect or a leader change. Above 30 updates per second, intermediate values are skipped, but the latest is always
+        delivered. If the field rejects a value, the iterator raises InvalidPayload once.
         """
         self._check_use()
         self._presented(b"" if value is None else _encode(value))
@@ -184,7 +184,7 @@ class Watch:
         self.close()
 
     def close(self) -> None:
-        """End the watch. A running iteration ends."""
+        """Close the watch, ending any iteration in progress."""
         if not self.arrivals.closed:
             self._close()
             self.arrivals.close()

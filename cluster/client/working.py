@@ -1,11 +1,11 @@
-"""Runs the functions of `cluster.workers` for what documents of a cluster ask.
+"""Runs worker functions (`cluster.workers`) to answer the asks from a cluster's documents.
 
-    working = Working(functions, concurrency=50, told=print)
+    working = Working(concurrency=50, told=print)
     working.serve(client, "shop", functions)      # for each space and principal
     await working.stop(grace_s=30)
 
-Invariant: at most `concurrency` functions run at a time, apart from threads that have exceeded their timeout. Each question is
-under a lease while its function runs. When `stop` returns, every question was answered, ended or given back.
+Invariant: at most `concurrency` functions run at a time, not counting threads that have exceeded their timeout. Each ask is
+leased while its function runs. When `stop` returns, every ask has been answered, refused or released.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from cluster.workers.ledger import Ledger
 from cluster.workers.task_backend import Step
 
 LEASE_SPARE: Final = timedelta(minutes=1)
-"""A lease lasts so much longer than an attempt may take: for waiting until there is room, and for the answer."""
+"""The margin that a lease adds to a function's timeout, to cover waiting for a free slot and submitting the answer."""
 RETRY_S: Final = 0.2
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 AGAIN_S: Final = 5.0
-"""Pause after a stream of questions was refused, and the longest one before an answer is repeated."""
+"""The delay before reopening a rejected stream of asks, and the maximum backoff for retrying an answer."""
 
 
 def _unix_ms() -> int:
@@ -46,7 +46,12 @@ def _unix_ms() -> int:
 
 
 class Working:
-    """See above. told: gets one text for each failure. clock_ms: Unix milliseconds. source: of randomness."""
+    """A worker pool that runs functions for asks with bounded concurrency.
+
+    told: called with a message for each failure.
+    clock_ms: a clock in Unix milliseconds.
+    source: the random number generator.
+    """
 
     def __init__(
         self,
@@ -66,18 +71,21 @@ class Working:
         self._steps: set[asyncio.Task[None]] = set()
 
     def serve(self, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
-        """Answer what documents of a space ask the principal of the client. functions: all those of that principal."""
+        """Start answering a space's asks to the client's principal.
+
+        `functions` must include all functions of that principal.
+        """
         backend = _TaskBackend(self, client, space, functions)
         self._ledgers.append(backend.ledger)
         self._streams.append(asyncio.ensure_future(backend.run()))
 
     @property
     def busy(self) -> bool:
-        """Whether a function runs, or something is to be undone."""
+        """Whether a function is running or an undo is pending."""
         return bool(self._steps)
 
     def begin(self, step: Awaitable[None]) -> None:
-        """Take a step that `stop` waits for."""
+        """Start a background task that `stop` waits for."""
         task = asyncio.ensure_future(step)
         self._steps.add(task)
         task.add_done_callback(self._done)
@@ -88,21 +96,21 @@ class Working:
             self.told(f"a worker has failed: {error!r}")
 
     async def stop(self, grace_s: float) -> None:
-        """Begin nothing more, let what runs end for some time, and give back the rest."""
+        """Stop accepting asks, wait up to `grace_s` seconds for running work, and release the remaining asks."""
         self.stopping = True
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + grace_s
-        while self._steps and (left_s := ends_s - loop.time()) > 0:  # a step that fails may want another one
+        while self._steps and (left_s := ends_s - loop.time()) > 0:  # a failing task may start another
             await asyncio.wait(self._steps, timeout=left_s)
         for entry in [entry for ledger in self._ledgers for entry in ledger.entries.values()]:
-            self.told(f"the worker stops with unfinished work for question {entry.ask.id} of {entry.ask.document}")
+            self.told(f"the worker stops with unfinished work for ask {entry.ask.id} of {entry.ask.document}")
         for task in (*self._steps, *self._streams):
             task.cancel()
         await asyncio.gather(*self._steps, *self._streams, return_exceptions=True)
 
 
 class _TaskBackend:
-    """The questions of one space to one principal. See `cluster.workers.task_backend.TaskBackend`."""
+    """The `TaskBackend` that leases and answers one principal's asks in one space through a client."""
 
     def __init__(self, working: Working, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
         self._working = working
@@ -114,7 +122,7 @@ class _TaskBackend:
         self.told = working.told
 
     async def run(self) -> None:
-        """Take questions until this is cancelled."""
+        """Receive and dispatch asks until cancelled."""
         lease = max(function.timeout for function in self._functions) + LEASE_SPARE
         refused = ""
         while True:
@@ -123,13 +131,13 @@ class _TaskBackend:
                 async with aclosing(asked.__aiter__()) as questions:
                     async for leased in questions:
                         if self._working.stopping:
-                            await asyncio.Event().wait()  # the end of the stream gives back what comes now
+                            await asyncio.Event().wait()  # closing the stream releases any asks that arrive now
                         self._leased[leased.id] = leased
                         self._working.begin(self._work(leased, self.now() + LEASE_SPARE / 2))
             except ClusterError as error:
-                if error.message != refused:  # it may last
+                if error.message != refused:  # report a persistent error only once
                     refused = error.message
-                    self.told(f"{self._functions[0].principal} gets no questions of {self._space}: {refused}")
+                    self.told(f"{self._functions[0].principal} cannot receive asks from {self._space}: {refused}")
             await asyncio.sleep(AGAIN_S)
 
     async def _work(self, leased: LeasedAsk, begins_before: datetime) -> None:
@@ -145,7 +153,7 @@ class _TaskBackend:
         finally:
             self.ledger.release(ask)
 
-    # -- what an attempt needs ---------------------------------------------------------------------------------------
+    # -- TaskBackend -------------------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
         """See TaskBackend."""
@@ -161,7 +169,7 @@ class _TaskBackend:
         overdue = self.now() - since >= timedelta(milliseconds=KEPT_MS)
         error = await self._insist(partial(give, idempotency_key=key_of(ask, answer)))
         if isinstance(error, OutcomeUnknown):
-            # If it was refused, the question is open still, and each attempt would meet the same forgotten key.
+            # If the answer was refused, the ask is still open, and every retry with the same key would be OutcomeUnknown again.
             again = await self._insist(partial(give, idempotency_key=key_of(ask, self._working.source.randbytes(16))))
             return error if isinstance(again, CLOSED) else again
         if isinstance(error, AskClosed) and overdue:
@@ -175,8 +183,10 @@ class _TaskBackend:
         return await self._insist(partial(self._client.refuse, *place, reason, idempotency_key=key))
 
     async def _insist(self, call: Callable[[], Awaitable[object]]) -> ClusterError | None:
-        """Repeat a call until its outcome is known, however long the cluster is out of reach: that outcome decides whether an
-        answer is undone. Returns its error, which is OutcomeUnknown if the document may have got the call and forgotten it.
+        """Retry a call until its outcome is known, however long that takes, because it determines whether to undo the answer.
+
+        Returns the call's error, which is OutcomeUnknown if the document may have executed the call but no longer has its
+        result.
         """
         pause_s = RETRY_S
         protected_until_ms = math.inf
@@ -187,12 +197,14 @@ class _TaskBackend:
                 return None
             except CLOSED as error:
                 if self._working.clock_ms() >= protected_until_ms:
-                    return OutcomeUnknown("the key may be new again, and an earlier call may have closed the question")
+                    return OutcomeUnknown(
+                        "the idempotency key may have expired, and an earlier attempt may have closed the ask"
+                    )
                 return error
             except ClusterError as error:
                 if isinstance(error, OutcomeUnknown) and "key" in error.details:
                     return error
-                # A rejection such as an expired token says nothing about an earlier call whose outcome is unknown.
+                # A rejection such as an expired token does not resolve an earlier attempt whose outcome is unknown.
                 in_doubt = protected_until_ms < math.inf and verdict_of(error) is Verdict.UNDECIDED
                 if not (in_doubt or isinstance(error, RetryableError | OutcomeUnknown)):
                     return error
@@ -210,7 +222,7 @@ class _TaskBackend:
     def finish(self, ask: Ask) -> None:
         """See TaskBackend."""
         leased = self._leased.pop(ask.id, None)
-        if leased is not None and not self._working.stopping:  # then others would come in its place
+        if leased is not None and not self._working.stopping:  # releasing it during shutdown would trigger new deliveries
             leased.release()
 
     def later(self, after: timedelta, step: Step) -> None:
@@ -228,8 +240,9 @@ class _TaskBackend:
 
 
 def key_of(ask: Ask, answer: bytes) -> str:
-    """The idempotency key of an answer. Equal answers have the same one, also those of two workers. So the second one gets the
-    outcome of the first one: it counts, too.
+    """Derive the idempotency key of an answer from its content.
+
+    Equal answers share a key even across workers, so the second worker receives the first one's outcome as its own.
     """
     return blake2b(ask.id.encode() + answer, digest_size=24).hexdigest()
 

@@ -136,7 +136,7 @@ def test_only_a_proxy_for_grpc_is_used_and_never_for_this_machine(
 
 
 @pytest.mark.parametrize(
-    ("address", "told"), [(f"{HOST}:65536", "ports end at 65535"), ("db.example:http", "not of the form host:port")]
+    ("address", "told"), [(f"{HOST}:65536", "at most 65535"), ("db.example:http", "not of the form host:port")]
 )
 def test_an_address_that_cannot_be_one_is_refused(address: str, told: str) -> None:
     with pytest.raises(Unavailable, match=told):

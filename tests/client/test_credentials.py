@@ -87,7 +87,7 @@ async def test_a_context_has_everything_that_a_client_needs(tmp_path: Path, monk
         with pytest.raises(Unauthenticated):  # an argument replaces what the context has
             async with connect(context="prod", token="eyJ.x.y"):
                 pass
-        with pytest.raises(ConfigurationInvalid, match=r"saved are: asked, prod\. A file"):
+        with pytest.raises(ConfigurationInvalid, match=r"saved contexts: asked, prod;"):
             connect(context="staging")
 
 
@@ -95,12 +95,12 @@ async def test_a_context_has_everything_that_a_client_needs(tmp_path: Path, monk
     ("arguments", "told"),
     [
         ({}, "token"),
-        ({"token": "a b"}, "one word"),
-        ({"token": ""}, "one word"),
-        ({"token": "x", "principal": ALICE}, "leave out the principal"),
-        ({"principal": "jürgen@acme"}, "in ASCII"),
+        ({"token": "a b"}, "printable ASCII"),
+        ({"token": ""}, "printable ASCII"),
+        ({"token": "x", "principal": ALICE}, "omit the principal"),
+        ({"principal": "jürgen@acme"}, "must be ASCII"),
         ({"token": "x", "ca": "/nowhere/ca.pem"}, "cannot read /nowhere/ca.pem"),
-        ({"token": "x", "ca": __file__}, "not a certificate"),
+        ({"token": "x", "ca": __file__}, "not a PEM certificate"),
     ],
 )
 def test_arguments_that_cannot_work_are_refused_at_once(arguments: dict[str, Any], told: str) -> None:
@@ -121,7 +121,7 @@ async def test_each_mistake_has_an_error_that_names_its_cause() -> None:
         token = gateway.token()
         mistakes = [
             ((gateway.address,), {"token": token, "ca": other}, "authority", "another cluster"),
-            ((gateway.address,), {"token": token}, "authority", "give the client the cluster's certificate"),
+            ((gateway.address,), {"token": token}, "authority", "unknown CA"),
             ((elsewhere.address,), {"token": token, "ca": elsewhere.ca}, "name", "db.example, 10.1.2.3"),
             ((plain.addresses[0],), {"token": token, "ca": gateway.ca}, "plain_gateway", "plain cluster"),
             ((gateway.address,), {"principal": ALICE}, "plain_text", "TLS"),
@@ -242,7 +242,7 @@ async def test_a_source_of_tokens_that_always_fails_is_named_in_the_error() -> N
         raise RuntimeError("planted-secret")
 
     async with secure_gateway() as gateway:
-        with pytest.raises(Unavailable, match="there is no token: RuntimeError") as raised:
+        with pytest.raises(Unavailable, match="cannot obtain a token: RuntimeError") as raised:
             async with connect(gateway.address, token=token, ca=gateway.ca, open_timeout_ms=50):
                 pass
         assert "planted-secret" not in str(raised.value)

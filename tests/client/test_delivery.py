@@ -110,7 +110,7 @@ def test_a_held_answer_is_undone_at_the_deadline_and_not_before():
     assert Cluster(otherwise=FROZEN).charge_once(lasts=HOUR + timedelta(seconds=1)) == ["run", "undo r17"]
     cluster = Cluster(otherwise=FROZEN)
     assert cluster.charge_once(lasts=HOUR - timedelta(seconds=1)) == ["run"]
-    assert "unfinished work for question 7" in cluster.told[-1]
+    assert "unfinished work for ask 7" in cluster.told[-1]
 
 
 def test_a_question_that_is_handed_out_again_during_an_outage_does_not_run_the_function_again():

@@ -94,7 +94,7 @@ async def test_an_answer_is_awaited_where_the_message_was_sent() -> None:
 
         error = await from_another_loop(wait)
         assert isinstance(error, WrongLoop)
-        assert (error.applied, "await it there" in error.message) == (Applied.UNKNOWN, True)
+        assert (error.applied, "must be awaited" in error.message) == (Applied.UNKNOWN, True)
         relay.go_on()
         assert (await pending).value == 1
 

@@ -160,7 +160,7 @@ def test_a_client_is_closed_by_its_block_by_close_or_when_nobody_has_it(cluster:
 
 def test_a_function_that_the_client_calls_cannot_wait_for_it(client: Client) -> None:
     """It would wait for ever."""
-    with pytest.raises(WrongLoop, match="cannot wait"):
+    with pytest.raises(WrongLoop, match="blocking call"):
         client._call(lambda: client.read("text", "a"))
 
 

@@ -414,7 +414,7 @@ async def test_a_name_is_no_proof_and_a_proof_no_name() -> None:
     async with secure_gateway() as gateway, connect(gateway.address, token=gateway.token(), ca=gateway.ca) as client:
         with pytest.raises(ConfigurationInvalid, match=r"acting_as\(token=...\)"):
             client.acting_as()
-        with pytest.raises(ConfigurationInvalid, match="one word"):
+        with pytest.raises(ConfigurationInvalid, match="printable ASCII"):
             client.acting_as(token="not a token")
     async with gateways() as cluster, connect(cluster.addresses[0], principal=SHOP) as client:
         with pytest.raises(ConfigurationInvalid, match=r"acting_as\(principal\)"):
