@@ -1,11 +1,11 @@
 """Generates typed clients from the schema of a document type: `moot space schema NAME --format FORMAT`.
 
-    python.py       generates a Python class, with a method for each channel, for asyncio or for code without it
-    typescript.py   generates TypeScript types, and a small wrapper over any transport
-    records.py      the types of a record: as viewers see it, and as it is sent
-    names.py        unique names, and questions about schemas that both generators ask
+    python.py       generates an asyncio or synchronous Python class with one method per channel
+    typescript.py   generates TypeScript types and a thin, transport-independent wrapper
+    records.py      the input and output types of each record
+    names.py        name allocation and schema helpers that both generators share
 
-The output depends only on the schema. So you can commit a generated file and compare it later.
+The output depends only on the schema, so a generated file can be committed and checked for changes later.
 """
 
 from cluster.stubs.python import python_stub

@@ -1,6 +1,7 @@
-"""Generates a Python module for a document type: a class with a method for each channel, typed records, views and refusals.
+"""Generates a Python module for a document type: a class with one method per channel, and types for records, views and
+refusals.
 
-Invariant: the generated module passes mypy in strict mode, whatever names the author has chosen.
+Invariant: the generated module passes mypy in strict mode, regardless of the names that the author has chosen.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ IMPORTS: Final = {
     "moot.client": ("Blob", "BlobReference", "Handle", "HandleWithArguments", "TypedRefusal", "TypedWatch"),
     "moot.ids": ("Position",),
 }
-"""What a generated module may import."""
+"""The names that a generated module may import, by module."""
 IMPORTED: Final = tuple(name for names in IMPORTS.values() for name in names)
 BUILT_IN: Final = (
     "annotations",
@@ -54,7 +55,7 @@ BUILT_IN: Final = (
     *keyword.kwlist,
 )
 USED: Final = (*BUILT_IN, *(name for name in IMPORTED if name != "date"))
-"""Names that have a meaning in a generated module. `date` is a common name of members, and looked at where it matters."""
+"""The reserved names in a generated module. `date` is a common field name, so it is reserved only where it would conflict."""
 METHODS: Final = (
     "blob",
     "document",
@@ -68,16 +69,18 @@ METHODS: Final = (
     "event_types",
     "answer_types",
 )
-"""Members of every generated class. A channel with one of these names gets an underscore."""
+"""The members of every generated class. A channel with one of these names gets a trailing underscore."""
 WIDTH: Final = 120
 
 
 def python_stub(schema: Schema, space: str, *, blocking: bool = False) -> str:
-    """The module for a space of this schema. blocking: for code without asyncio, with `moot.sync`."""
+    """Generate the client module for a space. With `blocking`, the module uses the synchronous client, `moot.sync`."""
     return _Writer(schema, space, blocking).text()
 
 
 class _Writer:
+    """A generator of the Python client module for one schema."""
+
     def __init__(self, schema: Schema, space: str, blocking: bool) -> None:
         self.client = "moot.sync" if blocking else "moot.client"
         self.function, self.wait = ("def", "") if blocking else ("async def", "await ")
@@ -96,13 +99,14 @@ class _Writer:
         self.windows: list[str] = []
         self.uses: set[str] = set()
         self.sending = False
-        """Whether the type of a parameter is written. A blob then has its bytes, not its hash, and records may lack members."""
+        """Whether an input type is being generated, in which blobs carry bytes rather than a hash and fields may be optional.
+        """
 
     def text(self) -> str:
-        """The whole module."""
+        """Return the source code of the module."""
         records = [line for form in self.records.forms() for line in self._record(*form)]
         refusals = [part for name, refusal in self.schema["refusals"].items() for part in self._refusal(name, refusal)]
-        view = self._typed_dict(self.view, self._view_members(), f"What one viewer sees of {self.handle}.")
+        view = self._typed_dict(self.view, self._view_members(), f"One viewer's view of {self.handle}.")
         arguments = self._arguments()
         handle = self._handle()
         names = list(self.refusals.values())
@@ -110,13 +114,13 @@ class _Writer:
         events = self._events()
         every = [*self._enums(), *records, *self.windows, *view, *arguments, *refusals, *events]
         every += ["", *([""] if names else []), f"REFUSALS: {self._used('Final')}[tuple[type[Exception], ...]] = {listed}"]
-        every += ['"""For `connect(refusals=REFUSALS)`."""', ""]
+        every += ['"""The refusal classes, to pass as `connect(refusals=REFUSALS)`."""', ""]
         return "\n".join([*self._head(), *every, *handle]) + "\n"
 
     def _head(self) -> list[str]:
         lines = [
-            f'"""Typed client of the space {self.space}: generated from its schema, version {self.schema["version"]}. '
-            'Generate it anew instead of editing it."""',
+            f'"""Typed client for the space {self.space}, generated from its schema, version {self.schema["version"]}. '
+            'Do not edit; regenerate it instead."""',
             "",
             "from __future__ import annotations",
             "",
@@ -138,7 +142,7 @@ class _Writer:
     # types
 
     def _type(self, schema: Schema, member: str) -> str:
-        """The annotation of a value. member: the name of the member that has it, which names sets of values."""
+        """Return the annotation for a schema. `member` is the enclosing field, whose name is used for anonymous enums."""
         inner = optional(schema)
         if inner is not None:
             return f"{self._type(inner, member)} | None"
@@ -177,7 +181,7 @@ class _Writer:
             return f"{many}[{name}, {self._type(schema['additionalProperties'], member)}]"
         window = self.names.take(f"{self.handle}{member[:1].upper()}{member[1:]}Window")
         members = {name: (self._type(each, member), True) for name, each in schema["properties"].items()}
-        self.windows += self._typed_dict(window, members, "The rows that are shown, and how many there are.")
+        self.windows += self._typed_dict(window, members, "The visible rows of a table, and its total row count.")
         return window
 
     def _record_type(self, name: str) -> str:
@@ -187,25 +191,27 @@ class _Writer:
         return f"{seen} | {sent}" if name in self.records.returned else sent
 
     def _takes_two(self, schema: Schema) -> bool:
-        """Whether a parameter takes records of two types. A list of only one of them is no `list` of both."""
+        """Whether a parameter accepts both forms of a record, which requires a covariant container rather than `list` or
+        `dict`.
+        """
         return self.sending and self.records.have_two_types(schema)
 
     def _sent_type(self, schema: Schema, member: str) -> str:
-        """The annotation of a parameter."""
+        """Return the annotation for a parameter."""
         self.sending = True
         kind = self._type(schema, member)
         self.sending = False
         return kind
 
     def _used(self, name: str) -> str:
-        """What the module calls something that it imports."""
+        """Mark an import as used, and return its local name."""
         self.uses.add(name)
         return self.imported[name]
 
     # declarations
 
     def _typed_dict(self, name: str, members: dict[str, tuple[str, bool]], description: str) -> list[str]:
-        """A TypedDict. members: name -> type, and whether the member is always present."""
+        """Generate a TypedDict. `members` maps each name to its type and whether it is required."""
         types = {
             each: kind if required else f"{self._used('NotRequired')}[{kind}]" for each, (kind, required) in members.items()
         }
@@ -213,7 +219,7 @@ class _Writer:
         if any("date" in kind.replace("datetime", "") for kind in types.values()):
             used.add("date")
         hiding = [each for each in members if each in used or each.startswith("__")]
-        if hiding:  # in a class body these names would hide the types that later members use
+        if hiding:  # in a class body, these names would shadow types that later members use
             parts = "".join(f"\n    {_literal(each)}: {_literal(kind)}," for each, kind in types.items())
             return ["", "", f"{name} = {base}({_literal(name)}, {{{parts}\n}})", _docstring(description, 0)]
         return ["", "", f"class {name}({base}):", _docstring(description), *self._members(types)]
@@ -224,19 +230,19 @@ class _Writer:
     def _record(self, name: str, sent: bool, members: dict[str, tuple[Schema, bool]]) -> list[str]:
         typed = self._sent_type if sent else self._type
         types = {each: (typed(kind, each), present) for each, (kind, present) in members.items()}
-        use = "" if name in self.records.seen.values() else ", to send"
+        use = "" if name in self.records.seen.values() else ", in its input form"
         return self._typed_dict(name, types, f"A record of {self.handle}{use}.")
 
     def _view_members(self) -> dict[str, tuple[str, bool]]:
         members = {name: (self._type(kind, name), kind["visible"] == "public") for name, kind in self.schema["fields"].items()}
         for name, kind in self.schema["views"].items():
-            members[name] = (self._type(kind, name), False)  # a view that fails is absent
+            members[name] = (self._type(kind, name), False)  # a view that fails is omitted
         for name, kind in self.schema["presence"].items():
-            members[name] = (self._type(by_connection(kind), name), False)  # a read is of the state alone
+            members[name] = (self._type(by_connection(kind), name), False)  # reads return only the state, without presence
         return members
 
     def _arguments(self) -> list[str]:
-        """A type for the arguments of each view and window, and one for all of them."""
+        """Generate an arguments type for each view and window, and one that combines them."""
         lines: list[str] = []
         members = {}
         for name, given in arguments_of(self.schema).items():
@@ -247,16 +253,22 @@ class _Writer:
             lines += self._typed_dict(kind, parts, f"The arguments of {name}.")
             members[name] = (kind, False)
         if members:
-            lines += self._typed_dict(self.arguments, members, f"The arguments of views and windows of {self.handle}.")
+            lines += self._typed_dict(self.arguments, members, f"The arguments for the views and windows of {self.handle}.")
         return lines
 
     def _events(self) -> list[str]:
-        """A type for each event, and their union."""
+        """Generate a type for each event, and their union."""
         if not self.events:
             return []
         lines = []
         for name, schema in self.schema["events"].items():
-            lines += ["", "", f"class {self.events[name]}({self._used('NamedTuple')}):", _docstring(f"{name} was emitted."), ""]
+            lines += [
+                "",
+                "",
+                f"class {self.events[name]}({self._used('NamedTuple')}):",
+                _docstring(f"An emitted {name} event."),
+                "",
+            ]
             lines += [
                 f"    name: {self._used('Literal')}[{_literal(name)}]",
                 f"    value: {self._type(schema, name)}",
@@ -306,19 +318,22 @@ class _Writer:
             lines += _signature(
                 "events", ["self", f"watch: {self._used('TypedWatch')}[{self.view}]"], f"list[{self.event}]", "    ", "def"
             )
-            lines += [_docstring("What was emitted with the last step of a watch.", 8), "        return self._events(watch)"]
+            lines += [
+                _docstring("Return the events of the watch's last consumed change.", 8),
+                "        return self._events(watch)",
+            ]
         lines += self._method("create", "", self.schema["construct"], "_create")
         methods = Names((*METHODS, *USED, *self.records.names(), *(name for name, _ in self.enums.values())))
         for channel, description in self.schema["channels"].items():
             name = f"{channel}_" if channel in METHODS or channel in keyword.kwlist else channel
             lines += self._method(methods.take(name), channel, description, "_send")
         for handler, description in self.schema["answers"].items():
-            name = re.sub(r"\W", "_", handler)  # a flow is asked at "checkout.receipt"
+            name = re.sub(r"\W", "_", handler)  # a flow's handler name contains a dot, as in "checkout.receipt"
             lines += self._answer(methods.take(f"answer_{name}"), handler, description)
         return lines
 
     def _answer(self, name: str, handler: str, description: Schema) -> list[str]:
-        """The method to answer an ask whose answers this handler takes."""
+        """Generate the method that answers asks for this handler."""
         ((given, schema),) = description["parameters"]["properties"].items()
         given = Names(("self", "ask", "answer")).take(given)
         result = self._type(description["result"], handler)
@@ -328,7 +343,7 @@ class _Writer:
                 name, ["self", "ask: str", "*", f"{given}: {self._sent_type(schema, given)}"], result, "    ", self.function
             ),
         ]
-        text = description.get("description") or f"Answer an ask whose answer `{handler}` takes. ask: its id."
+        text = description.get("description") or f"Answer the ask with the ID `ask`, which `{handler}` handles."
         lines += [_docstring(text, 8)]
         call = f"{self.wait}self._answer(ask, {_literal(handler)}, {given})"
         if result == "None":
@@ -365,18 +380,18 @@ class _Writer:
 
 
 def _members_of(schema: Schema) -> set[str]:
-    """The names of methods and their parameters. In the class, or in the method, they would hide types."""
+    """Return the names of all methods and parameters, which could shadow imported types."""
     calls = (schema["construct"], *schema["channels"].values(), *schema["answers"].values())
     return {*schema["channels"], *(name for call in calls for name in call["parameters"]["properties"])}
 
 
 def _literal(value: object) -> str:
-    """A string, number or bool as Python source."""
+    """Format a string, number or bool as a Python literal."""
     return json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)
 
 
 def _left_out(schema: Schema) -> bool:
-    """Whether None means the author's default. The parameter is then not sent."""
+    """Whether None stands for the handler's default, in which case the parameter is not sent."""
     return optional(schema) is None or schema.get("default") is None or not isinstance(schema["default"], str | int | float)
 
 
@@ -388,7 +403,7 @@ def _signature(name: str, parameters: list[str], result: str, indent: str, how: 
 
 
 def _docstring(text: str, indent: int = 4) -> str:
-    """A text of the author as a docstring. It is escaped, so that it cannot end the docstring."""
+    """Format the author's text as a docstring, escaping anything that would terminate it."""
     lines = text.replace("\\", "\\\\").replace('"""', '\\"\\"\\"').strip().splitlines() or [""]
     if lines[-1].endswith('"'):
         lines[-1] = lines[-1][:-1] + '\\"'

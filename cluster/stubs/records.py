@@ -1,5 +1,7 @@
-"""The two forms of a record. What is sent may lack members that have a default. What viewers see has all members but the hidden
-ones. So a record that is both sent and seen may need two types.
+"""The input and output forms of a record.
+
+An input may omit fields that have a default, whereas an output has every field except the hidden ones. A record that is used in
+both directions may therefore need two types.
 """
 
 from __future__ import annotations
@@ -11,10 +13,10 @@ from cluster.stubs.names import Names, Schema, arguments_of, is_blob
 
 
 class Records:
-    """What a generated module calls the records of a schema.
+    """The generated type names for the records of a schema.
 
-    seen, sent: the type of each record in this form. Most have one type for both.
-    returned: records that can be sent as they were seen, though their types differ.
+    seen, sent: the name of each record's output and input type. Most records use one type for both.
+    returned: the records whose output form is also a valid input, although the two types differ.
     """
 
     def __init__(self, schema: Schema, names: Names) -> None:
@@ -31,16 +33,16 @@ class Records:
         self.returned = two - self._with_users(name for name in self._definitions if self._lacks(name))
 
     def names(self) -> set[str]:
-        """The names of all types."""
+        """Return the names of all record types."""
         return {*self.seen.values(), *self.sent.values()}
 
     def have_two_types(self, schema: Schema) -> bool:
-        """Whether a record in this schema has a type for each form."""
+        """Whether the schema references a record that has separate input and output types."""
         return any(self.seen[name] != self.sent[name] for name in _named_in(schema))
 
     def forms(self) -> Iterator[tuple[str, bool, dict[str, tuple[Schema, bool]]]]:
-        """Each type that is needed: its name, whether it is of what is sent, and its members, with whether they are always
-        there.
+        """Yield each type to generate as (name, is input, fields). Each field has a schema and a flag for whether it is
+        required.
         """
         for name, own in self.seen.items():
             if name not in self._only_sent:
@@ -60,17 +62,17 @@ class Records:
         return any(not required or "visible" in kind or _has_blob(kind) for kind, required in members)
 
     def _lacks(self, name: str) -> bool:
-        """Whether what is seen of this record lacks something that must be sent."""
+        """Whether the record's output form is missing data that its input form requires."""
         members = self._members(name, sent=True).values()
         return any((required and "visible" in kind) or _has_blob(kind) for kind, required in members)
 
     def _reached(self, parts: object, *, sent: bool) -> set[str]:
-        """The records in some parts of the schema, also inside other records."""
+        """Return the records that these parts of the schema reference, directly or transitively."""
         inside = {name: _named_in([kind for kind, _ in self._members(name, sent=sent).values()]) for name in self._definitions}
         return _closure(_named_in(parts), inside)
 
     def _with_users(self, names: Iterable[str]) -> set[str]:
-        """These records, and those that have one of them inside."""
+        """Return these records and all records that contain them, directly or transitively."""
         inside = {name: _named_in(record["properties"]) for name, record in self._definitions.items()}
         return _closure(names, {name: {user for user, used in inside.items() if name in used} for name in inside})
 
@@ -87,7 +89,7 @@ def _closure(names: Iterable[str], following: Mapping[str, Collection[str]]) -> 
 
 
 def _within(schema: Any) -> Iterator[Schema]:
-    """A schema, and all schemas in it."""
+    """Yield a schema and all schemas nested in it."""
     if isinstance(schema, dict):
         yield schema
     for part in schema.values() if isinstance(schema, dict) else schema if isinstance(schema, list) else ():

@@ -1,6 +1,6 @@
-"""Generates a TypeScript module for a document type: types of views, messages and refusals, and a wrapper over any transport.
+"""Generates a TypeScript module for a document type: types for views, messages and refusals, and a wrapper for any transport.
 
-The module needs no package. Its types are those of the JSON in the protocol.
+The module has no dependencies, and its types describe the protocol's JSON.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.stubs.names import (
 from cluster.stubs.records import Records
 
 OWN: Final = ("Int", "BlobReference", "NewBlob", "UploadedBlob", "Transport")
-"""What every generated module defines."""
+"""The names that a generated module defines for its own use."""
 USED: Final = (
     "Promise",
     "Record",
@@ -48,17 +48,17 @@ OWN_METHODS: Final = ("create", "read", "delete")
 _PLAIN = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*\Z")
 
 BLOBS: Final = """\
-/** What is seen of a file: SHA-256 of its bytes in hexadecimal, their number, and what they are. */
+/** A file as it appears in a view: its hexadecimal SHA-256 hash, size in bytes and media type. */
 export interface BlobReference { hash: string; size: number; media_type: string }
 
-/** A file as it is sent: its bytes in base64. */
+/** A file that is sent inline, with its bytes in base64. */
 export interface NewBlob { data: string; media_type?: string }
 
-/** A file that is sent as an upload has returned it. */
+/** A reference to an uploaded file, as returned by the upload. */
 export interface UploadedBlob { hash: string; size: number; media_type: string; upload: string }"""
 
 TRANSPORT: Final = """\
-/** A way to reach one document: bodies are JSON. What it throws for a refusal is up to it. */
+/** A transport to one document. Bodies are JSON. The implementation decides what to throw for a refusal. */
 export interface Transport {
   create(body: string): Promise<string>;
   send(channel: string, body: string): Promise<string>;
@@ -66,15 +66,17 @@ export interface Transport {
   delete(): Promise<void>;
 }"""
 READ: Final = "  read(): Promise<string>;"
-READ_WITH_ARGUMENTS: Final = "  /** args: of views and windows. */\n  read(args?: string): Promise<string>;"
+READ_WITH_ARGUMENTS: Final = "  /** args: the arguments for views and windows. */\n  read(args?: string): Promise<string>;"
 
 
 def typescript_stub(schema: Schema, space: str) -> str:
-    """The module for a space of this schema."""
+    """Generate the client module for a space."""
     return _Writer(schema, space).text()
 
 
 class _Writer:
+    """A generator of the TypeScript client module for one schema."""
+
     def __init__(self, schema: Schema, space: str) -> None:
         self.schema = schema
         self.space = space
@@ -93,11 +95,12 @@ class _Writer:
         self.names = names
         self.enums = Enums(names)
         self.sending = False
-        """Whether the type of a parameter is written. A blob then has its bytes, not its hash, and records may lack members."""
+        """Whether an input type is being generated, in which blobs carry bytes rather than a hash and fields may be optional.
+        """
         self.has_blobs = False
 
     def text(self) -> str:
-        """The whole module."""
+        """Return the source code of the module."""
         records = [line for form in self.records.forms() for line in self._record(*form)]
         parts = [
             *records,
@@ -112,10 +115,10 @@ class _Writer:
         ]
         version = self.schema["version"]
         head = [
-            f"// Typed client of the space {self.space}: generated from its schema, version {version}.",
-            "// Generate it anew instead of editing it.",
+            f"// Typed client for the space {self.space}, generated from its schema, version {version}.",
+            "// Do not edit; regenerate it instead.",
             "",
-            "/** An integer of 64 bits: a number, or its digits beyond 2^53. */",
+            "/** A 64-bit integer: a number, or a decimal string beyond 2^53. */",
             f"export type {self.own['Int']} = number | string;",
         ]
         for name, values in self.enums.values():
@@ -153,7 +156,7 @@ class _Writer:
         return scalars.get(str(kind), "unknown")
 
     def _sent_type(self, schema: Schema, member: str) -> str:
-        """The type of a parameter."""
+        """Return the type of a parameter."""
         self.sending = True
         kind = self._type(schema, member)
         self.sending = False
@@ -165,7 +168,7 @@ class _Writer:
         return ["", f"export interface {name} {{", *lines, "}"]
 
     def _view(self) -> list[str]:
-        lines = ["", f"/** What one viewer sees of {self.document}. */", f"export interface {self.view} {{"]
+        lines = ["", f"/** One viewer's view of {self.document}. */", f"export interface {self.view} {{"]
         for name, kind in self.schema["fields"].items():
             mark = "" if kind["visible"] == "public" else "?"
             lines.append(f"  {_key(name)}{mark}: {self._type(kind, name)};")
@@ -176,26 +179,26 @@ class _Writer:
         return [*lines, "}"]
 
     def _arguments(self) -> list[str]:
-        """The type of what viewers may ask for, if the document type has views with parameters or windows."""
+        """Generate the arguments type, if the document type has parameterized views or windows."""
         if not self.arguments:
             return []
-        lines = ["", f"/** The arguments of views and windows of {self.document}. */", f"export interface {self.arguments} {{"]
+        lines = ["", f"/** The view and window arguments of {self.document}. */", f"export interface {self.arguments} {{"]
         for name, given in arguments_of(self.schema).items():
             lines.append(f"  {_key(name)}?: {self._parameters({'parameters': given})};")
         return [*lines, "}"]
 
     def _messages(self) -> list[str]:
-        lines = ["", f"/** What each channel of {self.document} takes and answers. */", f"export interface {self.messages} {{"]
+        lines = ["", f"/** Each {self.document} channel's parameters and result. */", f"export interface {self.messages} {{"]
         for channel, description in self.schema["channels"].items():
             result = self._type(description["result"], channel)
             lines.append(f"  {channel}: {{ parameters: {self._parameters(description)}; result: {result} }};")
         return [*lines, "}"]
 
     def _creation(self) -> list[str]:
-        """Its name is taken last, so the author's types keep theirs."""
+        """Generate the type of the creation parameters. Its name is allocated last, so that the author's types keep theirs."""
         parameters = self._parameters(self.schema["construct"])
         name = self.names.take(f"{self.document}Creation")
-        return ["", f"/** What {self.document} is created with. */", f"export type {name} = {parameters};"]
+        return ["", f"/** The creation parameters of {self.document}. */", f"export type {name} = {parameters};"]
 
     def _parameters(self, description: Schema) -> str:
         parameters = description["parameters"]
@@ -214,13 +217,13 @@ class _Writer:
         return [*lines, "}"]
 
     def _passing(self) -> list[str]:
-        """The types of events and of answers to asks, if the document type has them."""
+        """Generate the types of events and of answers to asks, if the document type has any."""
         lines = []
         if events := self.schema["events"]:
-            lines += ["", f"/** What {self.document} emits, by name. */", f"export interface {self.events} {{"]
+            lines += ["", f"/** The events that {self.document} emits, by name. */", f"export interface {self.events} {{"]
             lines += [*(f"  {_key(name)}: {self._type(kind, name)};" for name, kind in events.items()), "}"]
         if answers := self.schema["answers"]:
-            lines += ["", "/** What each handler of answers takes from a worker, and answers it. */"]
+            lines += ["", "/** The value that each answer handler receives from a worker, and its result. */"]
             lines.append(f"export interface {self.answers} {{")
             for handler, description in answers.items():
                 (value,) = description["parameters"]["properties"].values()
@@ -246,7 +249,7 @@ class _Writer:
         return f"parameters{mark}: {self._parameters(description)}"
 
     def _binding(self) -> list[str]:
-        lines = ["", f"/** {self.document} over a transport. */"]
+        lines = ["", f"/** Create a {self.document} client that uses a transport. */"]
         lines.append(f"export function {self.bind}(transport: {self.own['Transport']}): {self.document} {{")
         lines.append("  const sent = async <T>(channel: string, parameters: object): Promise<T> =>")
         lines.append('    JSON.parse((await transport.send(channel, JSON.stringify(parameters))) || "null") as T;')
@@ -273,7 +276,7 @@ def _key(name: str) -> str:
 
 
 def _comment(text: str, indent: str) -> list[str]:
-    """An author's words as a comment: they cannot end it."""
+    """Format the author's text as a comment, escaping anything that would terminate it."""
     lines = text.replace("*/", "* /").strip().splitlines()
     if not lines:
         return []

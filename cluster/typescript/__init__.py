@@ -1,23 +1,23 @@
-"""What authors write documents in TypeScript with. The JavaScript here is a part of the npm package `moot-client`.
+"""The library and build tool for documents written in TypeScript. The JavaScript files ship in the npm package `moot-client`.
 
-document.js    what documents import; its types are document.d.ts
-values.js      the types of fields and arguments, and their JSON
-handle.js      runs a part of the document for a request
-context.js     `ctx`, the command
-state.js       `doc`, the state, and what a handler has changed in it
-reading.js     the same for what only reads
-others.js      links, and parts of other documents
-splice.js      what has changed in a long text
-call.js        the present call: its clock, its random numbers, its log
-languages.js   `localeCompare` and its like
+document.js    the module that documents import; its types are in document.d.ts
+values.js      the types of fields and arguments, and their JSON encoding
+handle.js      dispatches a request to the document's code
+context.js     `ctx`, the handler context
+state.js       `doc`, the state, with tracking of a handler's changes
+reading.js     the state as seen by read-only code
+others.js      links and access to other documents
+splice.js      computes the changed range of a long string
+call.js        the current call's clock, random numbers and log
+languages.js   `localeCompare` and other locale-dependent functions
 
-build.js       builds a document: its program and its manifest
-describe.js    the manifest, from the exports of the author's file
-conditions.js  policies as conditions of the manifest
-places.js      where the author has written what
+build.js       builds a document's program and manifest
+describe.js    derives the manifest from the exports of the author's file
+conditions.js  translates policies into manifest conditions
+places.js      source locations in the author's code
 building.py    runs build.js for `moot`
 
-test.js        tests in JavaScript: a client of `moot testkit`
+test.js        the JavaScript test API, a client of `moot testkit`
 client.d.ts    the types of the package's main module
-outside.d.ts   a document as pages and tests see it
+outside.d.ts   the types of a document as pages and tests see it
 """

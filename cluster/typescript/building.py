@@ -1,4 +1,4 @@
-"""Builds documents in TypeScript, with Node.js and the library that their project has installed."""
+"""Builds TypeScript documents with Node.js and the copy of `moot-client` that their project has installed."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ SCRIPT: Final = Path("node_modules", "moot-client", "document", "build.js")
 
 
 def is_typescript(path: Path) -> bool:
-    """Whether a path is that of a project in TypeScript."""
+    """Whether the path refers to a TypeScript project."""
     return source_in_typescript(path) is not None
 
 
 def build_command(project: Path) -> list[str]:
-    """The command that builds a project. Raises InvalidBundle if something is not installed."""
+    """Return the command that builds a project. Raises InvalidBundle if Node.js or the project's packages are missing."""
     if shutil.which("node") is None:
-        raise InvalidBundle("documents in TypeScript need Node.js 20, and there is no `node`")
+        raise InvalidBundle("TypeScript documents require Node.js 20, but `node` was not found")
     here = project.resolve()
     script = next((place / SCRIPT for place in (here, *here.parents) if (place / SCRIPT).is_file()), None)
     if script is None:
@@ -30,9 +30,11 @@ def build_command(project: Path) -> list[str]:
 
 
 def build(path: Path) -> None:
-    """Build the project at a path, if it is one in TypeScript. Raises InvalidBundle with everything that is wrong."""
+    """Build the project at a path if it is a TypeScript project. Raises InvalidBundle with all build errors."""
     if not is_typescript(path):
         return
     done = subprocess.run(build_command(path), stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    if done.returncode:  # Node.js writes UTF-8 in every locale, but esbuild quotes lines as they are
-        raise InvalidBundle(done.stderr.decode(errors="replace").strip() or f"the build ended with {done.returncode}")
+    if done.returncode:  # Node.js writes UTF-8 in every locale, but esbuild quotes source lines verbatim
+        raise InvalidBundle(
+            done.stderr.decode(errors="replace").strip() or f"the build failed with exit code {done.returncode}"
+        )

@@ -1,17 +1,17 @@
-"""Pages that `moot` serves on this machine.
+"""The web UIs that `moot` serves locally.
 
-`dashboard/` is for operators of a cluster. All else is `moot dev`, a server for one author, who tries a document type in a
-browser while writing it.
+`dashboard/` is the dashboard for cluster operators. Everything else implements `moot dev`, a development server on which an
+author tries out a document type in a browser.
 
-    development_node.py   a node in memory with the author's code
-    saved_code.py         makes deployments of each save of the author's files
-    live_backend.py       the node as pages use it: by the client for browsers
-    viewer.py             a principal as programs use it: by JSON calls
-    working.py            runs the functions of the project that answer documents
-    server.py             serves the page, the documents and the JSON calls
-    static/               the page
-    pages.py              what both pages share
+    development_node.py   an in-memory node that runs the author's code
+    saved_code.py         turns each save of the author's files into a deployment
+    live_backend.py       the gateway backend through which the browser client uses the node
+    viewer.py             one principal's subscription, for the JSON API
+    working.py            runs the project's worker functions
+    server.py             serves the UI, the documents and the JSON API
+    static/               the UI's HTML, CSS and JavaScript
+    pages.py              server code that both UIs share
 
-The node is the one of `simulate()`, driven by the clock of the machine: it runs the pump of a real node, in memory. All data is
-lost at the end. The server listens on 127.0.0.1 only, because every caller may act as any principal.
+The node is the same as in `simulate()`, but driven by the wall clock: it runs the real node core in memory, so all data is lost
+on exit. The server listens only on 127.0.0.1, because any caller may act as any principal.
 """

@@ -1,7 +1,7 @@
-"""`DevelopmentNode`: a node in memory with the author's code, and the principals that look at its documents.
+"""`DevelopmentNode`: an in-memory node that runs the author's code, and the viewers of its documents.
 
-Invariant: viewers get the same data and answers as clients of a real cluster, because the same code runs: the session protocol,
-the log, apply and the fanout. This module does not know HTTP.
+Invariant: viewers receive the same data and results as clients of a real cluster, because the same code implements the session
+protocol, the log, apply and fan-out. This module is independent of HTTP.
 """
 
 from __future__ import annotations
@@ -41,29 +41,30 @@ from cluster.web.saved_code import SavedProgram, SavingLoader, deployments, read
 from cluster.web.viewer import Viewer, error_body, shown_asks
 
 SPACE: Final = "dev"
-"""Stands for the space of the first document class, however that is called: `/dev/main/` is a page of it."""
+"""An alias for the space of the first document class, so that `/dev/main/` works regardless of the class's name."""
 ASLEEP_MS: Final = 60_000
-"""After a longer pause the machine has slept. As in a cluster that was down, alarms do not make up for missed times."""
+"""A longer gap between ticks means that the machine slept. As after a cluster outage, alarms do not catch up on missed runs."""
 VIEWERS_MAX: Final = 32
 PAYLOAD_SHOWN_MAX: Final = 2_000
-"""Characters of a payload that the log shows. Payloads with files are long."""
+"""The number of payload characters shown in the log. Payloads that contain files are long."""
 FAILURES_KEPT_MAX: Final = 100
 HISTORY_MAX: Final = 5_000
-"""The longest history that the page can show. It is run again for each step; use `moot doc show` for a longer one."""
+"""The longest history that the UI can show, since it is replayed for each step. Use `moot doc show` for longer ones."""
 OWN_AUTHORITY: Final = "moot"
 
 
 def principal_of(text: str) -> str:
-    """`alice` and `alice@acme` as principals. Raises InvalidName, or PermissionDenied for the cluster's own."""
+    """Normalize `alice` or `alice@acme` to a principal. Raises InvalidName, or PermissionDenied for the reserved authority."""
     principal = Principal.parse(whole_name(text))
     if principal.authority == OWN_AUTHORITY:
-        raise PermissionDenied(f"nobody acts for {OWN_AUTHORITY} but the cluster itself")
+        raise PermissionDenied(f"the authority {OWN_AUTHORITY} is reserved for the cluster")
     return str(principal)
 
 
 def spaces_of(classes: list[type[Document]], before: list[str]) -> list[str]:
-    """The space of each document class: where the others look for it. before: those of the save before. A class that is alone
-    keeps its documents when it gets a new name.
+    """Assign each document class the space in which other classes expect it.
+
+    `before` lists the spaces of the previous save. A sole class keeps its space, and thus its documents, when it is renamed.
     """
     if len(classes) == len(before) == 1:
         return before
@@ -77,11 +78,14 @@ def spaces_of(classes: list[type[Document]], before: list[str]) -> list[str]:
 
 
 class DevelopmentNode:
-    """A node in memory that runs the code of one author.
+    """The in-memory node of `moot dev`, which redeploys the author's code whenever it is saved.
 
-    path: the author's file or directory. clock_ms: Unix milliseconds. on_print: told of each line that handlers print, and
-    of what failed. saves: how many saves were deployed since the start. findings: why the newest files are not deployed; empty
-    if they are. guarded: entered while the node may run the author's code.
+    path: the author's file or directory.
+    clock_ms: a clock in Unix milliseconds.
+    on_print: receives the output of handlers and reports of failures.
+    guarded: a context manager that is entered whenever the node may run the author's code.
+    saves: the number of saves deployed since the start.
+    findings: the errors that prevent deploying the latest files; empty if they are deployed.
     """
 
     def __init__(
@@ -102,9 +106,9 @@ class DevelopmentNode:
         self._random = random.Random(seed)
         self._files: Bundle | None = None
         self._spaces: list[str] = []
-        """Of the document classes, in the order of the files."""
+        """The spaces of the document classes, in source order."""
         self._programs: dict[str, SavedProgram] = {}
-        """By space; also those whose class is gone, because it may come back."""
+        """The program of each space, including spaces whose class was removed, because it may be restored."""
         self._begin()
 
     def _begin(self) -> None:
@@ -117,7 +121,7 @@ class DevelopmentNode:
     # code
 
     def look_at_files(self) -> bool:
-        """Deploy the files if the author has saved them. Returns whether the code or the findings are new."""
+        """Deploy the author's files if they have changed. Returns whether the code or the findings changed."""
         try:
             files = read_files(self.path)
         except (ClusterError, OSError) as error:
@@ -128,7 +132,7 @@ class DevelopmentNode:
         return self._deploy(files)
 
     def _deploy(self, files: Bundle) -> bool:
-        """Deploy one save. If documents cannot be upgraded to it, they and the page keep the code before."""
+        """Deploy one save. If the documents cannot be upgraded to it, they and the UI keep the previous code."""
         number = self.saves + 1
         self.needs_fresh_start = False
         try:
@@ -152,21 +156,23 @@ class DevelopmentNode:
         return True
 
     def _tell_dropped(self, space: str, before: SavedProgram, after: SavedProgram) -> None:
-        """Name the values that documents lose. Nobody is asked: the documents are here to try the code."""
+        """Report the values that the upgrade drops. No confirmation is required, because the documents are disposable."""
         if ending := fields_dropped(before, after):
             refusal = values_lost([before], after, self._node.held(space, ending))
             if refusal is not None:
                 self._on_print(f"{refusal.message.replace(OR_DROP, '')}\n")
 
     def refuse(self, findings: str, files: Bundle | None = None) -> bool:
-        """Keep the code before. files: those that are refused, to try them only once. Returns whether the findings are new."""
+        """Keep the previous code. Rejected `files` are remembered so they are not retried. Returns whether the findings
+        changed.
+        """
         self._files = files
         changed = findings != self.findings
         self.findings = findings
         return changed
 
     def start_over(self) -> None:
-        """Forget all documents, and begin again with the newest files. Raises InvalidBundle if they cannot be deployed."""
+        """Discard all documents and restart with the latest files. Raises InvalidBundle if they cannot be deployed."""
         self._begin()
         self._spaces = []
         self._programs = {}
@@ -177,7 +183,10 @@ class DevelopmentNode:
             raise InvalidBundle(self.findings)
 
     def code(self) -> dict[str, Any]:
-        """The state of the code, as JSON for the page. spaces: the schema of each document class. schema: that of the first."""
+        """Return the deployment status as JSON.
+
+        `spaces` has the schema of each document class, and `schema` that of the first.
+        """
         schemas = {space: self._programs[space].described() for space in self._spaces}
         return {
             "path": str(self.path),
@@ -189,7 +198,7 @@ class DevelopmentNode:
         }
 
     def pages(self) -> list[str]:
-        """The paths at which the classes that have a page of their own show the document `main`."""
+        """Return the URL path of the document `main` for each class that serves its own page."""
         routes = {space: self._programs[space].declaration.routes for space in self._spaces}
         return [
             f"/{space}/main/"
@@ -199,13 +208,13 @@ class DevelopmentNode:
 
     @property
     def simulated(self) -> SimulatedNode:
-        """The node itself. `start_over` makes a new one."""
+        """The underlying simulated node, which `start_over` replaces."""
         return self._node
 
     # time
 
     def tick(self) -> None:
-        """Advance the node to the present time. Alarms that are due run."""
+        """Advance the node to the current time, firing any alarms that are due."""
         now_ms = self._clock_ms()
         if now_ms - self._node.now_ms > ASLEEP_MS:
             self._node.now_ms = now_ms - 1
@@ -214,8 +223,9 @@ class DevelopmentNode:
             self.settle(again=False)
 
     def settle(self, *, again: bool = True) -> None:
-        """Run the node until it has nothing to do now, and collect the new data of each viewer. again: viewers whose watch has
-        ended may see something now.
+        """Run the node until it is idle, and collect each viewer's updates.
+
+        again: whether to restart watches that have ended, because they may succeed now.
         """
         self._node.run()
         for viewer in self._viewers.values():
@@ -228,7 +238,7 @@ class DevelopmentNode:
         self._tell_failures()
 
     def _tell_failures(self) -> None:
-        """Print what has failed since the last call: pages have no errors of policies and events."""
+        """Print the failures since the last call, because errors in policies and events are not sent to pages."""
         failures = self._node.failures
         for failure in failures[self._failures_told :]:
             self._on_print(
@@ -238,12 +248,12 @@ class DevelopmentNode:
         self._failures_told = len(failures)
 
     def open_asks(self, who: str) -> list[tuple[DocumentId, OpenAsk]]:
-        """What all documents ask a principal."""
+        """Return the open asks to a principal from all documents."""
         lives = [live for replica in self._node.core.replicas.values() for live in replica.cache.living()]
         return [(live.id, ask) for live in lives for ask in live.open_asks(Principal.parse(who))]
 
     def _asks(self, who: Principal, document: DocumentId) -> list[OpenAsk]:
-        """The open asks of a document to a principal; none if the document does not exist."""
+        """Return a document's open asks to a principal; empty if the document does not exist."""
         program = self._programs.get(document.space)
         if program is None or not program.declaration.answers:
             return []
@@ -252,30 +262,30 @@ class DevelopmentNode:
     # documents
 
     def document(self, space: str, key: str) -> DocumentId:
-        """A document. space: empty for the first class. Raises InvalidRequest or InvalidName."""
+        """Resolve a document address. An empty `space` selects the first class. Raises InvalidRequest or InvalidName."""
         space, spaces = self.space(space or SPACE), self._spaces or [SPACE]
         if space not in spaces:
-            raise InvalidRequest(f"there is no space {space!r}, but {', '.join(spaces)}")
+            raise InvalidRequest(f"there is no space {space!r}; the spaces are {', '.join(spaces)}")
         check_key(key)
         return DocumentId(space, key)
 
     def space(self, name: str) -> str:
-        """The space that a name means. See SPACE. A class that has kept its documents under a new name is found by that too."""
+        """Resolve a space name. Both SPACE and the new name of a renamed class refer to the first space."""
         if name in self._spaces or not self._spaces:
             return name
         first = self._spaces[0]
         return first if name in (SPACE, space_of(self._programs[first].declaration.cls)) else name
 
     def position(self, document: DocumentId) -> Position:
-        """It grows with each command."""
+        """Return the document's current position, which increases with each command."""
         return self._node.document(document).position
 
     def asks(self, document: DocumentId, whos: list[str]) -> list[list[dict[str, Any]]]:
-        """The open asks of the document to each principal, as JSON. Raises InvalidName."""
+        """Return the document's open asks to each principal, as JSON. Raises InvalidName."""
         return [shown_asks(self._asks(Principal.parse(principal_of(who)), document)) for who in whos]
 
     def blob(self, who: str, document: DocumentId, hash: str, arguments: bytes) -> tuple[bytes, str]:
-        """The bytes and the media type of a blob that a principal sees with these arguments. Raises the error of the answer."""
+        """Return the bytes and media type of a blob in a principal's view with these arguments. Raises the read's error."""
         who = principal_of(who)
         arguments = arguments or self._arguments_of(who, document)
 
@@ -292,24 +302,24 @@ class DevelopmentNode:
         return b"".join([part.data for part in parts if isinstance(part, ShownBlob)]), whole.media_type
 
     def ask(self, operation: Operation) -> Reply:
-        """Run one operation without a viewer. It fails as unavailable if there is no answer at once."""
+        """Run one operation without a viewer. It fails with Unavailable if it does not complete immediately."""
         self.tick()
         replies: list[Reply | Delta] = []
         stream = self._node.open_stream(replies.extend)
         self._node.submit(stream, [msgspec.structs.replace(operation, id=1, space=self.space(operation.space))], [])
         self.settle()
         self._node.close_stream(stream)
-        late = Reply(1, failure=failure_of(Unavailable("there is no answer yet", retry_after_ms=100)))
+        late = Reply(1, failure=failure_of(Unavailable("the operation has not completed yet", retry_after_ms=100)))
         return next((reply for reply in replies if isinstance(reply, Reply)), late)
 
     def frames_of(self, error: Exception) -> str:
-        """The traceback in the author's code, if the error is one of a handler that is still stored."""
+        """Return the traceback in the author's code for a handler error, if it is still stored."""
         return self._node.frames_of(error)
 
     # viewers
 
     def viewer(self, who: str, document: DocumentId) -> Viewer:
-        """The viewer for a principal and a document; made if there is none. Raises InvalidName, or Overloaded."""
+        """Return the viewer for a principal and a document, creating it if necessary. Raises InvalidName or Overloaded."""
         who = principal_of(who)
         found = self._viewers.get((who, document))
         if found is None:
@@ -324,13 +334,13 @@ class DevelopmentNode:
         return found
 
     def leave(self, viewer: Viewer) -> None:
-        """Disconnect a viewer that nobody reads, as a page that is closed. It keeps its arguments."""
+        """Disconnect a viewer that has no readers, as if its page were closed. It keeps its arguments."""
         if not viewer.readers:
             viewer.connection.drop()
             self.settle(again=False)
 
     def _make_room(self) -> None:
-        """Let go of a viewer that nobody reads, if there are as many as may be. Raises Overloaded."""
+        """Evict a viewer that has no readers if the limit has been reached. Raises Overloaded if there is none to evict."""
         if len(self._viewers) < VIEWERS_MAX:
             return
         for place, viewer in self._viewers.items():
@@ -338,16 +348,17 @@ class DevelopmentNode:
                 viewer.connection.drop()
                 del self._viewers[place]
                 return
-        raise Overloaded(f"there are {VIEWERS_MAX} principals at documents already; close a page")
+        raise Overloaded(f"at most {VIEWERS_MAX} viewers can be connected; close a page")
 
     def create(self, who: str, document: DocumentId, parameters: bytes) -> dict[str, Any]:
-        """Create a document. Returns the answer as JSON. Raises InvalidName, and the error of the answer."""
+        """Create a document and return the result as JSON. Raises InvalidName or the operation's error."""
         who = principal_of(who)
         return _answer(self.ask(Operation(0, Kind.CREATE.value, document.space, document.key, who, "", parameters)))
 
     def submit(self, who: str, document: DocumentId, kind: Kind, channel: str, payload: bytes) -> tuple[Connection, int]:
-        """Submit an operation, over a connection of its own that does not look at the document. `reply` then has the answer,
-        usually at once. Drop the connection afterwards. Raises InvalidName.
+        """Submit an operation on a temporary connection that does not watch the document. Raises InvalidName.
+
+        `reply` returns the result, usually immediately. The caller must drop the connection afterwards.
         """
         self.tick()
         connection = Connection(self._node, document.space, document.key, principal_of(who), error_of)
@@ -357,7 +368,7 @@ class DevelopmentNode:
         return connection, ticket
 
     def look(self, who: str, document: DocumentId, arguments: dict[str, Any]) -> None:
-        """Replace the arguments of a viewer. Raises InvalidArguments and what `viewer` raises."""
+        """Replace a viewer's arguments. Raises InvalidArguments and the same errors as `viewer`."""
         self.tick()
         viewer = self.viewer(who, document)
         try:
@@ -367,7 +378,7 @@ class DevelopmentNode:
             self.leave(viewer)
 
     def reply(self, connection: Connection, ticket: int) -> dict[str, Any] | None:
-        """The answer as JSON; None while there is none. Raises the error that the operation failed with."""
+        """Return an operation's result as JSON, or None while it is pending. Raises the operation's error."""
         connection.look()
         reply: Reply | None = connection.reply(ticket)
         if reply is None:
@@ -378,14 +389,15 @@ class DevelopmentNode:
     # history
 
     def log(self, document: DocumentId) -> list[dict[str, Any]]:
-        """The commands of a document, the oldest first. Raises InvalidRequest if the history is too long to show."""
+        """Return a document's commands, oldest first. Raises InvalidRequest if the history is too long to show."""
         return [_row(row, place) for place, row in enumerate(self._history(document)["commands"], 1)]
 
     def past(
         self, document: DocumentId, step: int, whos: list[str], arguments: Mapping[str, Arguments] | None = None
     ) -> dict[str, Any]:
-        """The view of each principal after one of the commands of `log`. arguments: of views and windows, by principal as in
-        `whos`; by default those of the viewers. Raises InvalidRequest, InvalidName.
+        """Return each principal's view after one of the commands in `log`. Raises InvalidRequest or InvalidName.
+
+        arguments: the view and window arguments, keyed by the names in `whos`; defaults to each viewer's current arguments.
         """
         principals = [Principal.parse(principal_of(who)) for who in whos]
         asked = [
@@ -398,7 +410,9 @@ class DevelopmentNode:
             views: list[dict[str, Any]] = []
             for principal, wanted in zip(principals, asked, strict=True):
                 if each.instance is None:
-                    views.append({"view": None, "ended": {"reason": "DOCUMENT_DELETED", "message": "there was no document"}})
+                    views.append(
+                        {"view": None, "ended": {"reason": "DOCUMENT_DELETED", "message": "the document did not exist"}}
+                    )
                     continue
                 try:
                     views.append({"view": shown(each.instance, principal, wanted), "ended": None})
@@ -415,12 +429,12 @@ class DevelopmentNode:
         self.tick()
         history = self._node.history(document)
         if len(history["commands"]) > HISTORY_MAX:
-            raise InvalidRequest(f"the document has more than {HISTORY_MAX} commands; start over for a shorter past")
+            raise InvalidRequest(f"the document has more than {HISTORY_MAX} commands; start over to reset its history")
         return history
 
 
 def _answer(reply: Reply) -> dict[str, Any]:
-    """An answer as JSON. Raises the error that the operation failed with."""
+    """Convert a reply to JSON. Raises the operation's error if it failed."""
     if reply.failure is not None:
         raise error_of(reply.failure)
     value = msgspec.json.decode(reply.payload) if reply.payload else None

@@ -1,6 +1,6 @@
-"""The node in memory as the backend of a gateway, for all pages of `moot dev`.
+"""The gateway backend that connects the browser pages of `moot dev` to the in-memory node.
 
-Errors of the author's code bring its traceback, in the detail `frames`, which a cluster keeps for operators.
+Errors from the author's code include their traceback in the `frames` detail. A real cluster reserves tracebacks for operators.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ from cluster.web.development_node import DevelopmentNode
 
 
 class DevelopmentBackend:
-    """changed: called after each operation, to update the page of `moot dev`."""
+    """A gateway backend that runs operations on the in-memory development node.
+
+    changed: called after each operation, to refresh the UI of `moot dev`.
+    """
 
     ready = True
     parts: Sequence[int] = ()
@@ -36,11 +39,14 @@ class DevelopmentBackend:
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
         """See `cluster.gateway.backend.Backend`."""
-        raise InvalidRequest("nobody administers a node in memory")
+        raise InvalidRequest("the development server does not support admin calls")
 
 
 class DevelopmentStream:
-    """See `cluster.gateway.backend.Stream`. It belongs to the node of its time: `Start over` makes another one."""
+    """A client stream to the development node, which implements `cluster.gateway.backend.Stream`.
+
+    It is bound to the node instance on which it was opened, and becomes inactive when `Start over` replaces that instance.
+    """
 
     follow: Follow | None = None
 
@@ -51,23 +57,23 @@ class DevelopmentStream:
         self._number = simulated.open_stream(self._explained)
 
     def submit(self, operations: list[Operation]) -> None:
-        """Run operations, and show on the page what they did."""
+        """Run operations and refresh the UI."""
         self._run(operations, [])
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        """Nothing is asked of parts: there are none."""
+        """Never called, because this backend has no `parts` to scatter a query to."""
         raise AssertionError(f"there is no part {part}")
 
     def grant(self, watch: int, credit_bytes: int) -> None:
-        """Give a watch more credit."""
+        """Grant flow-control credit to a watch."""
         self._run([], [(watch, credit_bytes)])
 
     def connection(self, principal: str, watch: int) -> str:
-        """The name of a watch in its document."""
+        """Return the connection name under which the document knows a watch."""
         return connection_name(Principal.parse(principal), (NODE, self._number), watch)
 
     def close(self) -> None:
-        """End all watches."""
+        """Close the stream and all its watches."""
         self._simulated.close_stream(self._number)
         self._run([], [])
 

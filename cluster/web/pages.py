@@ -1,4 +1,4 @@
-"""What the pages of this package share: the rules of their servers, errors as JSON, and Server-Sent Events."""
+"""Server code that both web UIs share: request limits, security headers, JSON errors and Server-Sent Events."""
 
 from __future__ import annotations
 
@@ -30,14 +30,17 @@ PAGE_RULES: Final = Rules(
         (b"cross-origin-opener-policy", b"same-origin"),
         (b"cross-origin-resource-policy", b"same-origin"),
         (b"referrer-policy", b"no-referrer"),
-        (b"x-accel-buffering", b"no"),  # else nginx keeps the end of an event until more comes
+        (b"x-accel-buffering", b"no"),  # otherwise nginx buffers the end of an event until more data arrives
         (b"x-content-type-options", b"nosniff"),
     ),
 )
 
 
 class PageServer(uvicorn.Server):
-    """Ends streams of events when the process is told to stop. uvicorn would cancel them, and show the error of each."""
+    """A uvicorn server that ends its event streams cleanly on shutdown.
+
+    By default, uvicorn would cancel the streams and log an error for each.
+    """
 
     def __init__(self, config: uvicorn.Config) -> None:
         super().__init__(config)
@@ -45,12 +48,12 @@ class PageServer(uvicorn.Server):
         self._told = asyncio.Event()
 
     def handle_exit(self, sig: int, frame: FrameType | None) -> None:
-        """See uvicorn.Server. Called in a signal handler."""
+        """Begin shutdown. uvicorn calls this from a signal handler."""
         super().handle_exit(sig, frame)
         self._loop.call_soon_threadsafe(self._told.set)
 
     async def until_told(self, events: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
-        """The events, until the process is told to stop."""
+        """Yield the events until the server begins to shut down."""
         told = asyncio.ensure_future(self._told.wait())
         coming: asyncio.Future[bytes] | None = None
         try:
@@ -69,7 +72,7 @@ class PageServer(uvicorn.Server):
 
 
 async def refused(request: Request, error: Exception) -> Response:
-    """The answer to an unknown path or method."""
+    """Return the JSON error response for an unknown path or method."""
     assert isinstance(error, HTTPException)
     reason = {404: "NOT_FOUND", 405: "METHOD_NOT_ALLOWED"}.get(error.status_code, "INVALID_REQUEST")
     body = {"reason": reason, "message": error.detail, "details": {}}
@@ -77,16 +80,16 @@ async def refused(request: Request, error: Exception) -> Response:
 
 
 async def broken(request: Request, error: Exception) -> Response:
-    """The answer to a bug in the server. The server logs it too."""
+    """Return the JSON error response for an unexpected exception, which the server also logs."""
     body = {"reason": "INTERNAL", "message": f"{type(error).__name__}: {error}", "details": {}}
     return JSONResponse({"error": body}, status_code=500)
 
 
 def one(request: Request, name: str) -> str:
-    """A query parameter that must be given exactly once. Raises InvalidRequest."""
+    """Return a query parameter that must occur exactly once. Raises InvalidRequest."""
     values = request.query_params.getlist(name)
     if len(values) != 1:
-        raise InvalidRequest(f"the call needs {name!r} once")
+        raise InvalidRequest(f"the query parameter {name!r} must be given exactly once")
     return values[0]
 
 

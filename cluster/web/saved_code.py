@@ -1,10 +1,10 @@
-"""Makes a deployment of each save of the author's file, even if the version of the class stays the same.
+"""Turns each save of the author's files into a deployment, even if the class's version is unchanged.
 
-A cluster refuses different code under the same version number. But an author saves often without a new version. So here the
-number of the save takes the place of the version, and documents are upgraded in place at each save. The author's upgrade hooks
-run when the version of the class grows.
+A cluster rejects different code under the same version number, but authors rarely change the version while they edit. The
+development node therefore uses the save number as the version, and upgrades documents in place on every save. The author's
+upgrade hooks run only when the class's own version increases.
 
-Invariant: two saves never have equal bundles, even if the author goes back to earlier code.
+Invariant: no two saves have the same bundle, even if the author reverts to earlier code.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from cluster.errors import InvalidBundle
 from cluster.simulate.importing import inside
 
 MARK: Final = "zz-save"
-"""The file in a bundle that has the number of the save. It is not a Python file, so no code can import it."""
+"""The bundle file that holds the save number. It is not a Python file, so no code can import it."""
 
 
 def read_files(path: Path) -> Bundle:
-    """The author's files as they are now. Raises InvalidBundle, TooLarge, or OSError."""
+    """Read the current contents of the author's files. Raises InvalidBundle, TooLarge or OSError."""
     return from_path(path)
 
 
 def as_save(bundle: Bundle, number: int) -> bytes:
-    """The bundle with the number of its save. Raises TooLarge or InvalidBundle."""
+    """Encode the bundle with its save number added. Raises TooLarge or InvalidBundle."""
     return replace(bundle, files=tuple(sorted((*bundle.files, (MARK, str(number).encode()))))).encode()
 
 
 class SavedProgram(DocumentProgram):
-    """A program that reports the number of its save as its version."""
+    """A document program for `moot dev` whose version is the number of times that the author has saved the code."""
 
     __slots__ = ("save",)
 
@@ -46,12 +46,12 @@ class SavedProgram(DocumentProgram):
         return super().schema() | {"version": self.save}
 
     def described(self) -> dict[str, Any]:
-        """The schema with the author's version."""
+        """Return the schema with the version that the author declared."""
         return super().schema()
 
 
 class SavingLoader(BundleLoader):
-    """Loads saves. See runtime.Loader."""
+    """A bundle loader for `moot dev` that reads each program's version from the save number in its bundle."""
 
     __slots__ = ()
 
@@ -67,7 +67,7 @@ class SavingLoader(BundleLoader):
 
 
 def deployments(loader: SavingLoader, files: Bundle, number: int) -> list[tuple[bytes, SavedProgram]]:
-    """What to deploy for a save: a bundle for each document class, or for the one that the author has named.
+    """Return the bundles to deploy for a save: one per document class, or only the one that the author selected.
 
     Raises InvalidBundle or TooLarge.
     """

@@ -1,29 +1,28 @@
-"""The HTTP server of `moot dev`: its page, the documents, and JSON calls.
+"""The HTTP server of `moot dev`, which serves the UI, the documents and a JSON API.
 
-The page and those of documents follow them as on a node: by the client for browsers, over WebSockets. What the client does not
-know is told by these:
+The UI and the documents' own pages use the browser client over WebSocket, as they would on a real node. These endpoints provide
+what that client does not:
 
-    GET  /api/code                        the schemas of what is deployed, or the findings
-    GET  /api/news?key=main               events: `code`, and `log` whenever something was done with the document
-    GET  /api/log?key=main                the commands of a document
-    GET  /api/past?key=main&step=3&as=alice&as=ben    what each saw then. arguments={"alice": {view: {parameter: value}}}
-    GET  /api/asks?key=main&as=alice      what the document asks each of them
-    GET  /api/blob?as=alice&key=main&hash=...         the bytes of a blob that the view of `as` shows. arguments={view: ...}
-    POST /api/restart                     {}: forget all documents
+    GET  /api/code                        the deployed schemas, or the validation errors
+    GET  /api/news?key=main               events: `code`, and `log` whenever the document executes a command
+    GET  /api/log?key=main                the document's commands
+    GET  /api/past?key=main&step=3&as=alice&as=ben    each user's view at that step; arguments={"alice": {view: {name: value}}}
+    GET  /api/asks?key=main&as=alice      the document's open asks to each principal
+    GET  /api/blob?as=alice&key=main&hash=...         the bytes of a blob in the view of `as`; arguments={view: ...}
+    POST /api/restart                     {}: discard all documents
 
-Programs that speak only HTTP have these too. They act for `as`, who is connected only while `live` is open:
+HTTP-only programs can also use these endpoints. They act as the principal `as`, which counts as connected only while
+`/api/live` is open:
 
     POST /api/send                        {as, key, kind: create | send | delete, channel, parameters} -> {answer, position}
-    POST /api/answer                      {as, key, ask, value} -> {answer, position}: an ask of `view` that names `as`
-    POST /api/arguments                   {as, key, arguments: {view: {parameter: value}}}: all arguments of `as` for views
-    GET  /api/live?as=alice&as=ben&key=main    events `view` (of the principal in `as`) and `code`; slow readers skip
-                                                      states and get the newest
+    POST /api/answer                      {as, key, ask, value} -> {answer, position}: answers an ask listed in a `view` event
+    POST /api/arguments                   {as, key, arguments: {view: {parameter: value}}}: replaces all view arguments of `as`
+    GET  /api/live?as=alice&as=ben&key=main    events: `view` (per principal) and `code`; slow readers skip to the latest state
 
-Everywhere `space` says which of several document classes is meant. Every error is JSON: {"error": {reason, message, details,
-frames?}}. Every other path belongs to a document, /dev/KEY/..., or to the client of its pages, as on a node: see
-gateway/http.py.
+The optional parameter `space` selects one of several document classes. Errors are JSON: {"error": {reason, message, details,
+frames?}}. All other paths serve a document (/dev/KEY/...) or the browser client, as on a real node; see gateway/http.py.
 
-Invariant: there is one event loop, so the node runs one call at a time.
+Invariant: there is one event loop, so the node handles one call at a time.
 """
 
 from __future__ import annotations
@@ -81,7 +80,7 @@ LOOK_MS: Final = 400
 ANSWER_TIMEOUT_MS: Final = 10_000
 STOP_TIMEOUT_S: Final = 1
 PRINCIPALS_MAX: Final = 16
-"""Principals on one page."""
+"""The maximum number of principals on one page."""
 API: Final = "/api/"
 FILES: Final = {
     "/": ("index.html", "text/html"),
@@ -89,12 +88,12 @@ FILES: Final = {
     **{f"/{name}.js": (f"{name}.js", "text/javascript") for name in ("page", "viewer", "forms", "values", "log", "parts")},
 }
 STATUSES: Final = {InvalidRequest.reason: 400, PermissionDenied.reason: 403, TooLarge.reason: 413, Unavailable.reason: 503}
-"""HTTP status by reason of an error. All other errors are 409."""
+"""The HTTP status for each error reason. All other errors map to 409."""
 KINDS: Final = {"create": Kind.CREATE, "send": Kind.SEND, "delete": Kind.DELETE}
 
 
 class Sending(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
-    """The body of /api/send."""
+    """The request body of /api/send."""
 
     who: str
     key: str
@@ -105,7 +104,7 @@ class Sending(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
 
 
 class Answer(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
-    """The body of /api/answer."""
+    """The request body of /api/answer."""
 
     who: str
     key: str
@@ -115,7 +114,7 @@ class Answer(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
 
 
 class Arguments(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
-    """The body of /api/arguments."""
+    """The request body of /api/arguments."""
 
     who: str
     key: str
@@ -124,22 +123,25 @@ class Arguments(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}
 
 
 class Nothing(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of a call without parameters."""
+    """The request body of an endpoint that has no parameters."""
 
 
 class DocumentRequests:
-    """Runs HTTP requests to documents on the node in memory. changed: called after each request, to update the page."""
+    """An adapter that runs HTTP requests to documents on the development node.
+
+    changed: called after each request, to refresh the UI.
+    """
 
     def __init__(self, node: DevelopmentNode, changed: Callable[[], None]) -> None:
         self._node = node
         self._changed = changed
 
     def traced(self, metadata: Fields) -> str:
-        """See gateway.http.Calls. Nobody exports traces here."""
+        """See gateway.http.Calls. The development server does not export traces."""
         return ""
 
     async def run(self, operation: Operation, remaining_ms: float | None, *, parent: str = "") -> Reply | Failure:
-        """See gateway.http.Calls. The node in memory answers at once, or reports that there is no answer yet."""
+        """See gateway.http.Calls. The in-memory node responds immediately, or reports that no response is available yet."""
         reply = self._node.ask(operation)
         self._changed()
         if reply.failure is not None and reply.failure.reason == UnknownDocument.reason:
@@ -150,13 +152,13 @@ class DocumentRequests:
 
 
 class AnyPrincipal:
-    """Accepts every principal without a proof, as the page does: `?as=alice` is alice@local."""
+    """An authenticator for development that trusts any claimed principal: `?as=alice` is alice@local."""
 
     def authenticate(self, peer: str, metadata: Any) -> Caller:
         """See gateway.calls.Identity."""
         names = [str(name) for name in principals_of(metadata)]
         if len(names) != 1:
-            raise Unauthenticated("say who asks: ?as=alice")
+            raise Unauthenticated("specify exactly one principal, as in ?as=alice")
         try:
             return Caller(principal_of(names[0]))
         except ClusterError as error:
@@ -164,10 +166,11 @@ class AnyPrincipal:
 
 
 class DevelopmentServer:
-    """Serves the page and the documents.
+    """The HTTP server of `moot dev`, which serves the UI and the documents of a development node.
 
-    told: called when code was deployed or refused. look_at_files: called instead of the node's; see there. printed: if given,
-    the functions with @worker of the project run, and it gets what they do wrong.
+    told: called when code is deployed or rejected.
+    look_at_files: overrides `DevelopmentNode.look_at_files`.
+    printed: receives the output and errors of the project's @worker functions. They run only if this is given.
     """
 
     def __init__(
@@ -202,7 +205,7 @@ class DevelopmentServer:
         self._app = Starlette(routes=routes, exception_handlers=handlers)
 
     async def serve(self, listening: socket.socket) -> None:
-        """Serve until the process is told to stop. listening: a socket on loopback."""
+        """Serve on the loopback socket `listening` until the process is signalled to stop."""
         host, port = listening.getsockname()[:2]
         assert host == HOST, "only this machine may connect, because callers are not authenticated"
         site = Site(port)
@@ -233,11 +236,14 @@ class DevelopmentServer:
             ticking.result()
 
     def _dependencies(self) -> Dependencies:
-        """Each start is another cluster to pages, so that they forget what they have seen of its documents."""
+        """Return the gateway's dependencies.
+
+        The cluster ID changes on each restart, so that pages discard their cached state.
+        """
         return Dependencies(self._cluster_id)
 
     async def _tick(self, server: uvicorn.Server) -> None:
-        """Advance the time of the node, and look for saved files."""
+        """Periodically advance the node's clock and check for changed files."""
         passed_ms = 0
         try:
             while True:
@@ -255,15 +261,15 @@ class DevelopmentServer:
                         self._told(self._node.code())
                 self._notify()
         except Exception:
-            server.should_exit = True  # without it the page would show old states
+            server.should_exit = True  # without this task, the UI would show stale state
             raise
 
     def _notify(self) -> None:
-        """Wake all streams, so that each looks for new data."""
+        """Wake all event streams to check for new data."""
         self._changed.set()
         self._changed = asyncio.Event()
 
-    # calls
+    # endpoints
 
     async def _file(self, request: Request) -> Response:
         name, kind = FILES[request.url.path]
@@ -277,7 +283,7 @@ class DevelopmentServer:
         call = await _decoded(request, Sending)
         kind = KINDS.get(call.kind)
         if kind is None:
-            raise InvalidRequest(f"kind is one of {', '.join(KINDS)}, not {call.kind!r}")
+            raise InvalidRequest(f"kind must be one of {', '.join(KINDS)}, not {call.kind!r}")
         payload = msgspec.json.encode(call.parameters)
         if kind != Kind.CREATE:
             return await self._submitted(call, kind, call.channel, payload)
@@ -302,7 +308,7 @@ class DevelopmentServer:
     async def _blob(self, request: Request) -> Response:
         who, hash = one(request, "as"), one(request, "hash")
         if not is_blob_hash(hash):
-            raise InvalidRequest("the hash of a blob has 64 hexadecimal digits")
+            raise InvalidRequest("a blob hash must have 64 hexadecimal digits")
         arguments = request.query_params.get("arguments", "").encode()
         data, media_type = self._node.blob(who, self._document(request), hash, arguments)
         if media_type in PICTURES:
@@ -311,7 +317,7 @@ class DevelopmentServer:
         return Response(data, media_type="application/octet-stream", headers=headers)
 
     async def _submitted(self, call: Sending | Answer, kind: Kind, channel: str, payload: bytes) -> Response:
-        """Submit an operation, and wait for its answer."""
+        """Submit an operation and wait for its result."""
         document = self._node.document(call.space, call.key)
         connection, ticket = self._node.submit(call.who, document, kind, channel, payload)
         try:
@@ -324,7 +330,7 @@ class DevelopmentServer:
         finally:
             connection.drop()
             self._notify()
-        raise InvalidRequest("there was no answer in time")
+        raise InvalidRequest("the operation timed out")
 
     def _document(self, request: Request) -> DocumentId:
         return self._node.document(request.query_params.get("space", ""), one(request, "key"))
@@ -338,7 +344,7 @@ class DevelopmentServer:
     async def _past(self, request: Request) -> Response:
         step = one(request, "step")
         if not step.isascii() or not step.isdigit() or len(step) > 9:
-            raise InvalidRequest(f"step is a number, not {step!r}")
+            raise InvalidRequest(f"step must be a number, not {step!r}")
         given = request.query_params.get("arguments")
         arguments = None if given is None else _parsed(given.encode(), dict[str, dict[str, dict[str, Any]]], "the arguments")
         return JSONResponse(self._node.past(self._document(request), int(step), _principals(request), arguments))
@@ -360,7 +366,7 @@ class DevelopmentServer:
     async def _live(self, request: Request) -> Response:
         whos, document = list(dict.fromkeys(_principals(request))), self._document(request)
         for who in whos:
-            self._node.viewer(who, document)  # raises for wrong names before the stream begins
+            self._node.viewer(who, document)  # validates the names before the stream starts
         return self._stream(self._events(whos, document))
 
     async def _news(self, request: Request) -> Response:
@@ -392,7 +398,7 @@ class DevelopmentServer:
                     yield event("code", self._node.code())
                     for who in whos:
                         viewer = self._node.viewer(who, document)
-                        if viewer is not viewers.get(who):  # at first, and when the author has started over
+                        if viewer is not viewers.get(who):  # initially, and after a restart
                             viewers[who], sent[who] = viewer, 0
                             viewer.readers += 1
                 for who, viewer in viewers.items():
@@ -417,7 +423,7 @@ def _unix_ms() -> int:
 
 
 async def _decoded(request: Request, kind: Any) -> Any:
-    """The body of a request as this type. Raises InvalidRequest."""
+    """Decode the request body as the given type. Raises InvalidRequest."""
     return _parsed(await request.body(), kind, "the body")
 
 
@@ -425,12 +431,12 @@ def _parsed(data: bytes, kind: Any, what: str) -> Any:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
-        raise InvalidRequest(f"{what} cannot be read: {error}") from None
+        raise InvalidRequest(f"cannot parse {what}: {error}") from None
 
 
 def _principals(request: Request) -> list[str]:
-    """The values of `as`. Raises InvalidRequest if there is none, or too many for one page."""
+    """Return the values of the `as` parameter. Raises InvalidRequest if there are none or too many."""
     whos = request.query_params.getlist("as")
     if not 1 <= len(whos) <= PRINCIPALS_MAX:
-        raise InvalidRequest(f"the call needs 'as' 1 to {PRINCIPALS_MAX} times")
+        raise InvalidRequest(f"the query parameter 'as' must be given 1 to {PRINCIPALS_MAX} times")
     return whos

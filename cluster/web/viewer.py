@@ -1,4 +1,4 @@
-"""A principal that looks at a document without a page: what programs follow at `/api/live`."""
+"""Server-side subscriptions for programs that watch a document through `/api/live` instead of the browser client."""
 
 from __future__ import annotations
 
@@ -16,10 +16,12 @@ ASKS_SHOWN_MAX: Final = 20
 
 
 class Viewer:
-    """See the module.
+    """One principal's subscription to a document on the development node, which `/api/live` streams to HTTP clients.
 
-    revision: grows with each change to show. readers: how many streams show this viewer. arguments: the arguments of views and
-    windows. asks: the open asks of the document to this principal, the oldest first.
+    revision: increases whenever there is a change to send.
+    readers: the number of streams that are using this viewer.
+    arguments: the arguments for views and windows.
+    asks: the document's open asks to this principal, oldest first.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -35,7 +37,7 @@ class Viewer:
         self._ended: Exception | None = None
 
     def collect(self, asks: list[OpenAsk]) -> None:
-        """Take the data that has arrived since the last call. asks: the open asks now."""
+        """Process the updates that have arrived since the last call. `asks` is the current list of open asks."""
         screen = self.screen
         changed = bool(screen.patches) or bool(screen.events) or screen.ended is not self._ended
         if screen.patches:
@@ -51,25 +53,25 @@ class Viewer:
         self.asks = asks
 
     def watch_again(self) -> None:
-        """Watch again if the watch has ended: the document may exist now, or the gate may admit the principal."""
+        """Restart the watch if it has ended, since the document may now exist or the gate may now admit the principal."""
         if self.screen.ended is not None:
             if isinstance(self.screen.ended, InvalidArguments):
-                self.arguments = {}  # the new code does not have these views
+                self.arguments = {}  # the new code no longer has these views
             self.screen = self.connection.watch(self.asked())
 
     def look(self, arguments: dict[str, Any]) -> None:
-        """Replace all arguments of views and windows. Raises InvalidArguments, and changes nothing then."""
+        """Replace all arguments for views and windows. Raises InvalidArguments, in which case nothing changes."""
         if self.screen.ended is None:
             self.screen.show(arguments)
         self.arguments = arguments
         self.revision += 1
 
     def asked(self) -> bytes:
-        """The arguments in the form of the protocol."""
+        """Return the arguments in their wire encoding."""
         return msgspec.json.encode(self.arguments) if self.arguments else b""
 
     def state(self) -> dict[str, Any]:
-        """What this principal sees, as JSON."""
+        """Return the principal's current view, asks and events as JSON."""
         screen = self.screen
         ended = screen.ended
         return {
@@ -84,7 +86,7 @@ class Viewer:
 
 
 def shown_asks(asks: list[OpenAsk]) -> list[dict[str, Any]]:
-    """Open asks as JSON, the oldest first."""
+    """Convert open asks to JSON, oldest first."""
     return [
         {"ask": ask.id, "handler": ask.handler, "request": msgspec.json.decode(ask.request), "due_ms": ask.due_ms}
         for ask in asks[:ASKS_SHOWN_MAX]
@@ -92,7 +94,7 @@ def shown_asks(asks: list[OpenAsk]) -> list[dict[str, Any]]:
 
 
 def error_body(error: Exception, frames: str = "") -> dict[str, Any]:
-    """An error as JSON."""
+    """Convert an error to JSON."""
     if not isinstance(error, ClusterError):
         error = InvalidRequest(str(error))
     body: dict[str, Any] = {"reason": error.reason, "message": error.message, "details": error.details}

@@ -1,6 +1,6 @@
-"""Runs the functions with @worker of the project that `moot dev` serves.
+"""Runs the @worker functions of the project that `moot dev` serves.
 
-They are loaded anew when a Python file of the project changes. Their questions come from all documents in memory.
+The functions are reloaded whenever a Python file in the project changes. They receive asks from all in-memory documents.
 """
 
 from __future__ import annotations
@@ -38,7 +38,12 @@ CONCURRENCY: Final = 50
 
 @dataclass(slots=True)
 class _Work:
-    """A question that was tried. again: when it may be tried next; None while a function works on it."""
+    """The delivery state of one ask on the development node.
+
+    first: when the ask was first seen.
+    again: when it may be delivered next; None while a function is processing it.
+    count: the number of deliveries.
+    """
 
     first: datetime
     again: datetime | None
@@ -46,7 +51,11 @@ class _Work:
 
 
 class DevelopmentWorkers(NodeTaskBackend):
-    """told: gets what the functions do wrong. changed: called after each answer, to update the page."""
+    """A runner that dispatches the development node's open asks to the project's worker functions.
+
+    told: receives status and error messages.
+    changed: called after each answer, to refresh the UI.
+    """
 
     def __init__(self, node: DevelopmentNode, told: Callable[[str], None], changed: Callable[[], None]) -> None:
         self._node = node
@@ -60,12 +69,12 @@ class DevelopmentWorkers(NodeTaskBackend):
         self._work: dict[str, _Work] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._waiting: set[asyncio.Task[None]] = set()
-        """The steps that are not due yet. They do not count against CONCURRENCY."""
+        """Deferred tasks that are not due yet. They do not count against CONCURRENCY."""
         self.ledger = Ledger()
         self._random = random.Random()
 
     def look_at_files(self) -> None:
-        """Load the functions anew if a file has changed."""
+        """Reload the functions if a file has changed."""
         seen = saved_files(self._root, ".py", below=self._below)
         if seen == self._seen:
             return
@@ -78,14 +87,14 @@ class DevelopmentWorkers(NodeTaskBackend):
             forget(self._root)
             project = load(self._root, found)
         except Exception as error:
-            self.told(f"no function runs: {traceback_of(error)}")
+            self.told(f"cannot load the worker functions: {traceback_of(error)}")
             return
         for function in project.functions:
             self._functions.setdefault(function.principal, []).append(function)
             self.told(f"{function.name} answers {function.takes.name} for {function.principal}")
 
     def take(self) -> None:
-        """Let functions begin with what documents ask now."""
+        """Dispatch the open asks that are due."""
         now, open_ids = self.now(), set()
         for who, functions in self._functions.items():
             for document, asked in self._node.open_asks(who):
@@ -112,7 +121,7 @@ class DevelopmentWorkers(NodeTaskBackend):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    # -- what an attempt needs ---------------------------------------------------------------------------------------
+    # -- TaskBackend -------------------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
         """See TaskBackend."""
@@ -123,7 +132,7 @@ class DevelopmentWorkers(NodeTaskBackend):
         return self._random.random()
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
-        """See NodeDesk."""
+        """See NodeTaskBackend."""
         place: DocumentId = ask.document
         reply = self._node.ask(Operation(0, Kind.ANSWER.value, place.space, place.key, who, "", payload))
         self._changed()

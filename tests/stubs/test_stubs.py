@@ -336,7 +336,7 @@ async def test_a_generated_client_converts_all_types_over_a_real_cluster(tmp_pat
 
             later = client_module.Handle(handle.document)
             later.view_type, later.result_types = LaterView, {"count": datetime}
-            with pytest.raises(ClientOutdated, match=r"missing required field `new`. Generate it anew") as outdated:
+            with pytest.raises(ClientOutdated, match=r"missing required field `new`; regenerate it") as outdated:
                 await later.read()
             assert outdated.value.applied is Applied.NO
             async with later.watch() as watch:
@@ -350,7 +350,7 @@ async def test_a_generated_client_converts_all_types_over_a_real_cluster(tmp_pat
                 ("count", {"number": 1, "colour": "red", "size": 2}, InvalidPayload),
                 ("gone", {}, UnknownChannel),
             ):
-                with pytest.raises(kind, match="Generate it anew") as misfit:
+                with pytest.raises(kind, match="regenerate it") as misfit:
                     await later._send(channel, parameters)
                 assert isinstance(misfit.value, ClientOutdated)
                 assert type(misfit.value.__cause__) is kind

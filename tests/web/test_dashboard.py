@@ -282,8 +282,8 @@ async def test_wrong_questions_are_refused_with_their_cause() -> None:
     async with dashboard(lambda: way.places) as page:
         for path, told in (
             ("document?name=lobby&after=0", "space/key"),
-            ("document?name=chat/lobby&after=-1", "after is a number"),
-            ("past?name=chat/lobby&step=1", "'as' once"),
+            ("document?name=chat/lobby&after=-1", "after must be a number"),
+            ("past?name=chat/lobby&step=1", "'as' must be given exactly once"),
             ("past?name=chat/lobby&step=1&as=ann", "ann"),
         ):
             refused = await page.get(f"/api/{path}")

@@ -43,13 +43,13 @@ def test_each_action_is_a_command_that_can_be_typed(
 @pytest.mark.parametrize(
     ("action", "fields", "told"),
     [
-        ("send", {"channel": "say", "value": "@/etc/passwd"}, "no JSON"),
-        ("send", {"channel": "--token-command=x", "value": "{}"}, "no channel"),
-        ("send", {"document": "--help", "channel": "say"}, "no document"),
+        ("send", {"channel": "say", "value": "@/etc/passwd"}, "not valid JSON"),
+        ("send", {"channel": "--token-command=x", "value": "{}"}, "not a valid channel"),
+        ("send", {"document": "--help", "channel": "say"}, "not a valid document"),
         ("answer", {}, "value is missing"),
         ("repair", {"path": "/title", "value": "1"}, "reason is missing"),
-        ("back", {"position": "1.2.3", "reason": "x"}, "no position"),
-        ("drain", {"node": "--undo"}, "no node"),
+        ("back", {"position": "1.2.3", "reason": "x"}, "not a valid position"),
+        ("drain", {"node": "--undo"}, "not a valid node"),
         ("down", {}, "no action"),
     ],
 )
@@ -85,5 +85,5 @@ async def test_an_order_that_is_not_utf_8_is_a_wrong_request() -> None:
     """It counted as an error of the dashboard."""
     request = AsyncMock()
     request.body.return_value = b'{"action": "\xff", "fields": {}}'
-    with pytest.raises(InvalidRequest, match="this is no order"):
+    with pytest.raises(InvalidRequest, match="cannot parse the action"):
         await DashboardServer(list, actions=Actions())._line(request)

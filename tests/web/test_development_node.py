@@ -57,7 +57,7 @@ def test_classes_keep_their_documents_while_others_come_and_go(tmp_path: Path) -
     assert (add(node, "table"), add(node, "lobby")) == (1, 4)
     save(path, "Lobby")
     assert spaces() == {"lobby": "Lobby"}
-    with pytest.raises(InvalidRequest, match="there is no space 'table', but lobby"):
+    with pytest.raises(InvalidRequest, match="there is no space 'table'; the spaces are lobby"):
         node.document("table", "main")
     save(path, "Lobby", "Table")
     assert spaces() == {"lobby": "Lobby", "table": "Table"}

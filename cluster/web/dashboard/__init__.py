@@ -1,13 +1,13 @@
-"""`moot dashboard`: a page on which operators see a running cluster, and change it by commands that the page shows.
+"""`moot dashboard`: a web UI in which operators monitor a cluster and change it through `moot` commands that the UI displays.
 
-    server.py       serves the page: JSON calls, and Server-Sent Events with what is new
-    readings.py     asks the cluster how it is, once a second, and keeps five minutes
-    shards.py       the shards, those that need attention first
-    past.py         earlier states of documents: runs their histories in this process
-    search.py       finds a text in what documents hold
-    actions.py      what the page can change: each is a command of `moot`
-    static/         the page: HTML, CSS, and modules of JavaScript; look.css and scale.js are also those of reports
+    server.py       serves the UI, a JSON API and a stream of Server-Sent Events
+    readings.py     polls the cluster every second and keeps five minutes of metrics
+    shards.py       the shard list, with unhealthy shards first
+    past.py         reconstructs earlier states of documents by replaying their histories
+    search.py       searches the contents of documents
+    actions.py      the changes that the UI can make, each mapped to a `moot` command
+    static/         the UI's HTML, CSS and JavaScript; reports also use look.css and scale.js
 
-It is a process of its own and no part of a node: pages of documents share the origin of their node, and could call it there;
-and running a long history would hold up whatever else that node does.
+The dashboard runs in its own process rather than in a node, for two reasons. Pages served by documents share their node's
+origin and could call its API, and replaying a long history would block the node.
 """

@@ -1,9 +1,10 @@
-"""What the dashboard can change. Each action is one command of `moot`: the page shows its line, and the server runs that line.
+"""The changes that the dashboard can make. Each action is one `moot` command, which the UI displays and the server runs.
 
-So whoever presses a button can learn the command, repeat it in a script, and gets the same checks, refusals and next steps.
+An operator can therefore learn the command and reuse it in a script, and the UI has the same validation, errors and suggested
+next steps as the CLI.
 
-Invariant: only the commands below run, never through a shell. What the page sends becomes operands and values of named options,
-and no text of it can name a file or another option.
+Invariant: only the commands below can run, and never through a shell. Input from the UI becomes only operands and values of
+fixed options, and can never be interpreted as a file name or another option.
 """
 
 from __future__ import annotations
@@ -27,24 +28,27 @@ Fields = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Actions:
-    """target: the options that name the cluster, as whoever started the dashboard wrote them."""
+    """A builder and runner of the `moot` commands behind the dashboard's actions.
+
+    target: the options that select the cluster, as they were passed to `moot dashboard`.
+    """
 
     target: Sequence[str] = ()
 
     def command(self, name: str, fields: Fields) -> list[str]:
-        """The words after `moot`. Raises InvalidRequest if a field is missing or wrong."""
+        """Return the arguments of the `moot` command. Raises InvalidRequest if a field is missing or invalid."""
         if name not in _COMMANDS:
             raise InvalidRequest(f"the dashboard has no action {name!r}")
         return [*_COMMANDS[name](fields), *self.target]
 
     def line(self, name: str, fields: Fields) -> str:
-        """The command as people type it."""
+        """Return the command as a shell-quoted line."""
         return shlex.join(["moot", *self.command(name, fields)])
 
     async def run(self, name: str, fields: Fields) -> Any:
-        """Run it. Returns what it prints with --json; a failure is {"error": ...}."""
+        """Run the command and return its --json output. A failure is returned as {"error": ...}."""
         process = await asyncio.create_subprocess_exec(
-            # -P: the working directory may have a `token.py` or a `moot.py`.
+            # -P prevents a `token.py` or `moot.py` in the working directory from being imported.
             *(sys.executable, "-P", "-m", PACKAGE, *self.command(name, fields), "--json"),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
@@ -53,14 +57,14 @@ class Actions:
         try:
             printed, complaint = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
         except TimeoutError:
-            raise OutcomeUnknown(f"the command has not ended within {TIMEOUT_S:.0f} s") from None
+            raise OutcomeUnknown(f"the command did not finish within {TIMEOUT_S:.0f} s") from None
         finally:
             if process.returncode is None:
                 process.kill()
         try:
             return json.loads(printed)
         except ValueError:
-            raise OutcomeUnknown(complaint.decode(errors="replace").strip() or "the command said nothing") from None
+            raise OutcomeUnknown(complaint.decode(errors="replace").strip() or "the command produced no output") from None
 
 
 def _send(fields: Fields) -> list[str]:
@@ -79,7 +83,7 @@ def _repair(fields: Fields) -> list[str]:
 def _back(fields: Fields) -> list[str]:
     position = _text(fields, "position")
     if not position.replace(".", "", 1).isdecimal():
-        raise InvalidRequest(f"{position!r} is no position")
+        raise InvalidRequest(f"{position!r} is not a valid position")
     return ["doc", "repair", _document(fields), "--back-to", position, f"--reason={_text(fields, 'reason')}"]
 
 
@@ -109,10 +113,10 @@ def _text(fields: Fields, name: str) -> str:
 
 
 def _name(fields: Fields, name: str) -> str:
-    """An operand: it begins like no option."""
+    """Return a field for use as an operand, rejecting any value that looks like an option."""
     text = _text(fields, name)
     if text.startswith("-"):
-        raise InvalidRequest(f"{text!r} is no {name}")
+        raise InvalidRequest(f"{text!r} is not a valid {name}")
     return text
 
 
@@ -121,13 +125,15 @@ def _document(fields: Fields) -> str:
 
 
 def _json(fields: Fields, otherwise: str) -> str:
-    """JSON on one line. Raises InvalidRequest: a text that is no JSON could name a file."""
+    """Return the `value` field as one line of JSON. Raises InvalidRequest for anything else, which could be read as a file
+    name.
+    """
     text = fields.get("value", "").strip() or otherwise
     try:
         value = json.dumps(json.loads(text), ensure_ascii=False)
     except (ValueError, RecursionError):
-        raise InvalidRequest(f"{text!r} is no JSON: a text has quotes" if text else "value is missing") from None
-    return f" {value}" if value.startswith("-") else value  # else a negative number would be an option
+        raise InvalidRequest(f"{text!r} is not valid JSON: strings must be quoted" if text else "value is missing") from None
+    return f" {value}" if value.startswith("-") else value  # otherwise a negative number would be parsed as an option
 
 
 def _sender(fields: Fields) -> list[str]:

@@ -1,4 +1,4 @@
-"""Earlier states of documents. Their histories are read from the cluster and run again in this process, in a thread."""
+"""Reconstructs earlier states of documents by fetching their histories and replaying them on a thread of this process."""
 
 from __future__ import annotations
 
@@ -21,18 +21,20 @@ from cluster.replay.file import CODE_BRINGING, command_row
 from cluster.replay.timeline import ABSENT, causes, shown
 
 COMMANDS_MAX: Final = 10_000
-"""A longer history is not run here: that would take long, and `moot doc show` can do it."""
+"""The longest history that the dashboard replays. Longer ones would be slow; `moot doc show` handles them."""
 COMMANDS_SHOWN_WITHOUT_PAST: Final = 200
 DOCUMENTS_KEPT_MAX: Final = 4
 TEXT_SHOWN_MAX: Final = 2_000
-"""Characters of a payload or an answer."""
+"""The number of characters shown of a payload or a result."""
 ANSWER_BYTES_MAX: Final = 2 << 20
 CAUSES_SHOWN_MAX: Final = 50
 
 
 class Past:
-    """One document with its history. ask: calls a node that has it. why_not: why only the present can be shown, and only the
-    newest commands are here; empty if the past can be shown.
+    """A cached copy of one document's history, which can be replayed to any step.
+
+    ask: calls a node that has a replica of the document.
+    why_not: the reason why the history cannot be replayed, in which case only recent commands are cached; otherwise empty.
     """
 
     def __init__(self, target: DocumentId, ask: Ask, exported: Row, why_not: str = "") -> None:
@@ -44,25 +46,25 @@ class Past:
 
     @property
     def commands(self) -> list[Row]:
-        """The commands, the oldest first."""
+        """The cached commands, oldest first."""
         commands: list[Row] = self.exported["commands"]
         return commands
 
     @property
     def first(self) -> int:
-        """The step of the first command that is here."""
+        """The step number of the first cached command."""
         return int(self.commands[0]["position"]["index"]) if self.why_not and self.commands else 1
 
     @property
     def last(self) -> int:
-        """The step of the newest command."""
+        """The step number of the latest command."""
         return self.first + len(self.commands) - 1
 
     def at(self, step: int, who: Principal | None) -> Row:
-        """The document after so many commands, and the paths that the last one of them changed. who: see `timeline.shown`.
+        """Return the document's state after `step` commands, and the paths that the last of them changed.
 
-        Step 0 is the state with which a history begins whose earlier commands were deleted. Raises InvalidRequest,
-        PermissionDenied.
+        For `who`, see `timeline.shown`. Step 0 is the starting state of a history whose earlier commands were deleted. Raises
+        InvalidRequest or PermissionDenied.
         """
         earliest = 0 if "record" in self.exported else 1
         if not earliest <= step <= self.last:
@@ -78,12 +80,12 @@ class Past:
         return {"step": step, "value": after, "changed": changed}
 
     def _shown(self, who: Principal | None) -> Row | None:
-        """None if the document does not exist here. Raises PermissionDenied."""
+        """Return the state at the cursor, or None if the document does not exist there. Raises PermissionDenied."""
         instance = self._cursor.instance
         return None if instance is None else shown(instance, who)
 
     def why(self, path: str) -> list[Row]:
-        """The commands that changed a value, the newest first. Raises InvalidRequest."""
+        """Return the commands that changed the value at a path, newest first. Raises InvalidRequest."""
         found = causes(self.exported, path)
         place = {(row["position"]["epoch"], row["position"]["index"]): step for step, row in enumerate(self.commands, 1)}
         return [
@@ -97,17 +99,20 @@ class Past:
 
 
 class Pasts:
-    """The documents that were looked at last. places, speaker: see `Readings`."""
+    """A cache of the histories of the most recently viewed documents.
+
+    places, speaker: see `Readings`.
+    """
 
     def __init__(self, places: Callable[[], Sequence[Place]], speaker: Callable[[], Awaitable[Place]]) -> None:
         self._places = places
         self._speaker = speaker
         self._known: dict[DocumentId, Past] = {}
         self.running = asyncio.Lock()
-        """Held while code of documents runs: one history runs at a time."""
+        """Held while document code runs, so that only one history is replayed at a time."""
 
     async def document(self, target: DocumentId, after: int) -> Row:
-        """What is known of a document, and its commands after the first so many. Raises ClusterError."""
+        """Return a document's metadata and its commands after step `after`. Raises ClusterError."""
         async with self.running:
             past, inspected = await self._newest(target)
         first = max(after + 1, past.first)
@@ -127,7 +132,7 @@ class Pasts:
         }
 
     async def at(self, target: DocumentId, step: int, who: Principal | None) -> bytes:
-        """See `Past.at`; as JSON. Raises ClusterError."""
+        """Return the result of `Past.at` as encoded JSON. Raises ClusterError."""
         async with self.running:
             past = self._known.get(target) or (await self._newest(target))[0]
             if past.why_not:
@@ -136,7 +141,7 @@ class Pasts:
             else:
                 found = await asyncio.to_thread(lambda: msgspec.json.encode(past.at(step, who)))
         if len(found) > ANSWER_BYTES_MAX:
-            raise InvalidRequest(f"this state is too large for a page: moot doc show {target}")
+            raise InvalidRequest(f"this state is too large to display; use moot doc show {target}")
         return found
 
     async def why(self, target: DocumentId, path: str) -> list[Row]:
@@ -148,7 +153,7 @@ class Pasts:
             return await asyncio.to_thread(past.why, path)
 
     async def _newest(self, target: DocumentId) -> tuple[Past, Any]:
-        """The document with all commands until now, and what its node says of it."""
+        """Return the document's up-to-date history and the node's InspectDocument response."""
         past = self._known.pop(target, None)
         if past is not None:
             try:
@@ -157,7 +162,7 @@ class Pasts:
                     self._known[target] = past
                     return past, inspected
             except ClusterError:
-                pass  # another node may have it now
+                pass  # the document may have moved to another node
         ask = await holder_of(self._places(), target)
         inspected = await ask("InspectDocument", document=_named(target))
         past = await _opened(target, ask, inspected)
@@ -171,16 +176,18 @@ async def _opened(target: DocumentId, ask: Ask, inspected: Any) -> Past:
     index = inspected.position.index
     if index > COMMANDS_MAX:
         found, _ = await read_end(ask, target, 0, COMMANDS_SHOWN_WITHOUT_PAST)
-        why_not = f"it has had more than {COMMANDS_MAX:,} commands. For its past: moot doc show {target} --at INDEX"
+        why_not = (
+            f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use moot doc show {target} --at INDEX"
+        )
         return Past(target, ask, {"document": str(target), "commands": [command_row(each) for each in found]}, why_not)
     exported = await exported_from(ask, target)
     first = next(iter(exported["commands"]), None)
     begins = "record" in exported or (first is not None and (first["position"]["index"] == 1 or first["kind"] == "fork"))
-    return Past(target, ask, exported, "" if begins else "the beginning of its history is not kept any more")
+    return Past(target, ask, exported, "" if begins else "the beginning of its history is no longer retained")
 
 
 async def _extend(past: Past, inspected: Any) -> bool:
-    """Read the commands that are new. Returns False if everything has to be read again."""
+    """Append new commands to a cached history. Returns False if the history must be fetched from scratch."""
     last = past.commands[-1]["position"] if past.commands else {"epoch": 0, "index": 0}
     epoch, index = inspected.position.epoch, inspected.position.index
     if epoch != last["epoch"] or index < last["index"] or (index > COMMANDS_MAX and not past.why_not):
@@ -202,7 +209,7 @@ def _named(target: DocumentId) -> dict[str, str]:
 
 
 def _row(row: Row, step: int) -> Row:
-    """A command for the page."""
+    """Convert a command to the JSON that the UI displays."""
     return {
         "step": step,
         "position": f"{row['position']['epoch']}.{row['position']['index']}",

@@ -1,6 +1,6 @@
-"""Asks a cluster how it is, once a second, and keeps the rates of the last five minutes.
+"""Polls a cluster's status and counters every second, and keeps five minutes of samples.
 
-Rates and percentiles are differences of two answers of a node, so a restart of the dashboard or of a node loses one second.
+Rates and percentiles are computed from consecutive responses of a node, so restarting the dashboard or a node loses one sample.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from cluster.overview.status import Processes, overview_data
 ROUND_S: Final = 1.0
 SAMPLES_KEPT: Final = 300
 SHARDS_PER_SECOND: Final = 2_000
-"""A node looks at each shard to answer. With more shards it is asked less often."""
+"""A node scans all its shards to report its status, so clusters with more shards than this are polled less often."""
 COUNTERS_TIMEOUT_S: Final = 1.0
 WAYS_KEPT_S: Final = 10.0
-"""How long a node that does not answer is tried the same way."""
+"""How long an unresponsive node's address is retried before the addresses are resolved again."""
 ASK_AGAIN_S: Final = 60.0
-"""A node that does not know the call, or refuses it, is asked again after this time."""
+"""The delay before polling a node again that rejected the counters call or does not implement it."""
 
 REFUSED: Final = "moot_calls_refused_total"
 
@@ -36,7 +36,11 @@ _COMMAND: Final = re.compile(r"moot(?: (?!lists\b|shows\b)-{0,2}[\w./:,=-]*\w)+"
 
 @dataclass(frozen=True, slots=True)
 class _Counted:
-    """What a node had counted. at_s: by time.monotonic(). calls: how many took no longer than so many microseconds."""
+    """A snapshot of one node's cumulative counters.
+
+    at_s: when the snapshot was taken, by time.monotonic().
+    calls: a latency histogram, which maps each bucket's upper bound in microseconds to its count.
+    """
 
     at_s: float
     generation: int
@@ -45,10 +49,15 @@ class _Counted:
 
 
 class Readings:
-    """places: the gateways to begin with; called each round, because a local cluster may get others. local: the processes of a
-    cluster on this machine. changed: called when there is something new. looking: whether somebody looks at a page.
+    """A poller that collects a cluster's status and metrics for the dashboard.
 
-    status: of the last round, as `moot status --json` has it. samples: the newest last. sampled: how many there ever were.
+    places: returns the seed gateways. It is called every round, because those of a local cluster can change.
+    local: the node processes, if the cluster runs on this machine.
+    changed: called when new data is available.
+    looking: returns whether any browser has the dashboard open.
+    status: the latest status, in the format of `moot status --json`.
+    samples: the retained samples, oldest first.
+    sampled: the total number of samples taken.
     """
 
     def __init__(
@@ -69,10 +78,10 @@ class Readings:
         self._ways_until_s = 0.0
         self._counted: dict[str, _Counted] = {}
         self._mute: dict[str, tuple[float, str]] = {}
-        """Nodes that are not asked for their counters: until when, and why."""
+        """The nodes whose counters are temporarily not polled, each with the end of the pause and its reason."""
 
     async def follow_status(self) -> None:
-        """Ask for ever, while somebody looks."""
+        """Poll the status indefinitely, skipping rounds while no browser has the dashboard open."""
         while True:
             began_s = time.monotonic()
             if self._looking() or not self.status:
@@ -81,7 +90,7 @@ class Readings:
             await self._rest(began_s)
 
     async def follow_counters(self) -> None:
-        """Ask for ever, so that whoever comes sees what was."""
+        """Poll the counters indefinitely, so that a newly opened dashboard can show recent history."""
         while True:
             began_s = time.monotonic()
             await self._sample()
@@ -93,7 +102,7 @@ class Readings:
         await asyncio.sleep(max(0.1, began_s + round_s - time.monotonic()))
 
     async def speaker(self) -> Place:
-        """A node that answers. Raises ClusterError if there is none."""
+        """Return a responsive node. Raises ClusterError if there is none."""
         heard = [self._ways[node] for node in self._counted if node in self._ways]
         return heard[0] if heard else next(iter((await gateways(self.places())).values()))
 
@@ -124,7 +133,7 @@ class Readings:
         self.samples.append({"at_ms": at_ms, **total, **_percentiles(calls), "nodes": rows, "silent": silent})
 
     async def _find_ways(self) -> Mapping[str, Place]:
-        """How to reach each node."""
+        """Return the gateway address of each node, refreshing the list if necessary."""
         nodes = {row["node_id"] for row in self.status.get("nodes", ())} | self._ways.keys()
         if not self._ways or (nodes - self._counted.keys() - self._mute.keys() and time.monotonic() >= self._ways_until_s):
             self._ways_until_s = time.monotonic() + WAYS_KEPT_S
@@ -144,7 +153,7 @@ class Readings:
         except (Unavailable, OutcomeUnknown):
             return None
         except ClusterError as error:
-            why = error.message if isinstance(error, REFUSALS) else "its release does not count calls"
+            why = error.message if isinstance(error, REFUSALS) else "its release does not report call metrics"
             self._mute[node] = time.monotonic() + ASK_AGAIN_S, why
             return None
         calls = {each.at_most_us: each.count for each in answer.calls}
@@ -156,7 +165,7 @@ def _percentiles(calls: Mapping[int, int]) -> Row:
 
 
 def percentile(calls: Mapping[int, int], share: float) -> float | None:
-    """How long this share of calls took at most, in milliseconds; None if there were none."""
+    """Return a latency quantile of the histogram in milliseconds; None if the histogram is empty."""
     wanted = share * sum(calls.values())
     for at_most_us in sorted(calls):
         wanted -= calls[at_most_us]
@@ -166,7 +175,7 @@ def percentile(calls: Mapping[int, int], share: float) -> float | None:
 
 
 def parts_of(text: str) -> list[Row]:
-    """A next step in parts: what to read, and commands to copy."""
+    """Split a suggested next step into plain text and copyable commands."""
     parts: list[Row] = []
     end = 0
     for found in _COMMAND.finditer(text):

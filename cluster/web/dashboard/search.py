@@ -1,4 +1,7 @@
-"""Finds a text in what documents hold now, also in private fields. It reads them one by one, so it looks at some only."""
+"""Substring search in the current state of documents, including private fields.
+
+The scan is sequential, and therefore bounded.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,15 @@ from cluster.overview.rows import Row
 from cluster.shard.model.document import decode_record
 
 BYTES_MAX: Final = 32 << 20
-"""The search ends when it has read so much."""
+"""The search stops after reading this many bytes."""
 AROUND: Final = 30
-"""Characters that are shown before and after what was found."""
+"""The number of context characters shown before and after a match."""
 
 
 async def search(places: Mapping[str, Place], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:
-    """`found`: the first place in each document that has the text. `read`: how many were looked at.
+    """Search documents for a string. The result has `found`, the first match in each document, and `read`, the number scanned.
 
-    running: held while code of documents runs. Raises ClusterError.
+    `running` is held while document code runs. Raises ClusterError.
     """
     found: list[Row] = []
     programs: dict[bytes, Program] = {}
@@ -37,7 +40,7 @@ async def search(places: Mapping[str, Place], names: Sequence[DocumentId], text:
         named = {"space": name.space, "key": name.key}
         leader = places.get((await ask_one(next(iter(places.values())), "Where", document=named)).shard.leader)
         if leader is None:
-            raise Unavailable(f"the shard of {name} has no leader that answers")
+            raise Unavailable(f"the shard of {name} has no reachable leader")
         inspected = await ask_one(leader, "InspectDocument", timeout_s=CALL_TIMEOUT_S, document=named, with_record=True)
         read_bytes += len(inspected.record)
         record = decode_record(inspected.record)
@@ -63,7 +66,7 @@ def _first_place(program: Program, name: DocumentId, state: bytes, text: str) ->
 
 
 def places_of(text: str, value: Any, path: str) -> Iterator[Row]:
-    """The values and keys within a value that have a text, in capitals or not: `path`, and what stands `around` it there."""
+    """Yield the case-insensitive matches in a value's nested keys and values, each with its `path` and context (`around`)."""
     if isinstance(value, dict | list):
         for key, member in value.items() if isinstance(value, dict) else enumerate(value):
             below = f"{path}/{str(key).replace('~', '~0').replace('/', '~1')}"

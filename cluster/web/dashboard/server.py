@@ -1,22 +1,22 @@
-"""The HTTP server of `moot dashboard`: the files of the page, JSON calls, and a stream of Server-Sent Events.
+"""The HTTP server of `moot dashboard`, which serves the UI's files, a JSON API and a stream of Server-Sent Events.
 
-    GET  /api/live                                    events `status`, as `moot status --json` has it, and `samples`
-    GET  /api/shards?find=n1                          shards by number, node or condition; all if `find` is empty
-    GET  /api/spaces?errors=1                         the spaces; with 1 also recent errors of their code, from all nodes
-    GET  /api/documents?space=chat&prefix=lob         the first keys that begin so
-    GET  /api/search?space=chat&prefix=&text=tea      those among them that hold a text
-    GET  /api/document?name=chat/lobby&after=0        a document, and its commands after the first so many
-    GET  /api/past?name=chat/lobby&step=3&as=         the document after so many commands, as somebody saw it; empty: all of it
+    GET  /api/live                                    events: `status`, in the format of `moot status --json`, and `samples`
+    GET  /api/shards?find=n1                          shards filtered by ID, node or condition; all if `find` is empty
+    GET  /api/spaces?errors=1                         the spaces; with errors=1, also their recent errors from all nodes
+    GET  /api/documents?space=chat&prefix=lob         the first documents whose keys have the prefix
+    GET  /api/search?space=chat&prefix=&text=tea      those of them that contain the text
+    GET  /api/document?name=chat/lobby&after=0        a document, and its commands after the given step
+    GET  /api/past?name=chat/lobby&step=3&as=         a principal's view at a step; the full state if `as` is empty
     GET  /api/why?name=chat/lobby&path=/topic         the commands that changed a value
-    POST /api/line {action, fields}                   the command that does this: see actions.py
-    POST /api/do {action, fields}                     runs it, and answers with what it printed
+    POST /api/line {action, fields}                   the command line for an action; see actions.py
+    POST /api/do {action, fields}                     runs the action and returns the command's output
 
 Errors are JSON: {"error": {reason, message, next, details}}.
 
 Invariants
-- Only /api/do changes the cluster, and nothing does if there are no actions.
-- In a secure cluster every call needs the key that is at the end of the page's address: the server acts as whoever started it,
-  and other users of this machine can connect to it. The key is behind a `#`, so browsers never send it with an address.
+- Only /api/do changes the cluster, and it is disabled if the server has no actions.
+- For a secure cluster, every call requires the key at the end of the dashboard's URL, because the server has the credentials of
+  the user who started it and other local users can connect to it. The key is in the fragment, which browsers never send.
 """
 
 from __future__ import annotations
@@ -65,16 +65,19 @@ DOCUMENTS_SHOWN_MAX: Final = 100
 SPACES_WITH_ERRORS_MAX: Final = 50
 ERRORS_SHOWN_MAX: Final = 20
 STATUS_LEFT_OUT: Final = ("placement", "replicas_lagging", "shards_changing", "peer_problems", "halted", "recent_work")
-"""What the page shows in other ways, and what may be long."""
+"""Status fields that are omitted, because the UI shows them in another form or they can be large."""
 _STATUSES: Final = {error.reason: status for error, status in STATUSES.items()}
 
 Call = Callable[[Request], Awaitable[Response]]
 
 
 class DashboardServer:
-    """places: the gateways of the cluster; called each round. local: the processes of its nodes, if it runs on this machine.
-    key: what callers have to show; empty if anybody on this machine may see and change the cluster anyway. actions: what the
-    page may change; None for nothing.
+    """The HTTP server of the operator dashboard.
+
+    places: returns the cluster's gateways; called every polling round.
+    local: the node processes, if the cluster runs on this machine.
+    key: the secret that callers must present; empty if every local user has full access to the cluster anyway.
+    actions: the changes that the UI may make; None for a read-only dashboard.
     """
 
     def __init__(
@@ -110,7 +113,7 @@ class DashboardServer:
         self._app = Starlette(routes=routes, exception_handlers=handlers)
 
     async def serve(self, listening: socket.socket) -> None:
-        """Serve until the process is told to stop. listening: a socket on loopback."""
+        """Serve on the loopback socket `listening` until the process is signalled to stop."""
         host, port = listening.getsockname()[:2]
         assert host == HOST, "only this machine may connect"
         config = settings_of(Guard(self._app, Site(port), PAGE_RULES))
@@ -118,7 +121,7 @@ class DashboardServer:
         server = self._server = PageServer(config)
         following = [asyncio.create_task(each) for each in (self._readings.follow_status(), self._readings.follow_counters())]
         for task in following:
-            task.add_done_callback(lambda _: setattr(server, "should_exit", True))  # without it the page would show old states
+            task.add_done_callback(lambda _: setattr(server, "should_exit", True))  # never serve stale state
         try:
             await server.serve(sockets=[listening])
         finally:
@@ -129,7 +132,7 @@ class DashboardServer:
             task.result()
 
     def _notify(self) -> None:
-        """Wake all streams, so that each looks for new data."""
+        """Wake all event streams to check for new data."""
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -138,7 +141,7 @@ class DashboardServer:
             if self._key:
                 shown = request.headers.get("authorization", "").removeprefix("Bearer ")
                 if not hmac.compare_digest(shown.encode(), self._key.encode()):
-                    raise Unauthenticated("this page has no key: open the whole address that was printed", cause="page_key")
+                    raise Unauthenticated("the access key is missing or wrong: open the full printed URL", cause="page_key")
             return await call(request)
 
         return answer
@@ -165,10 +168,12 @@ class DashboardServer:
             self._streams -= 1
 
     def _status(self, status: Row) -> Row:
-        """What the page needs of a status. changes: whether it offers some. named: whether one may say who makes them."""
+        """Prepare a status for the UI. `changes` is whether actions are enabled, and `named` whether the user may pick a
+        principal.
+        """
         status = {**status, "changes": self._actions is not None, "named": not self._key}
         if not status["reachable"]:
-            here = "start them: moot up" if self._local else "do their machines run, and does the network lead there from here?"
+            here = "start them: moot up" if self._local else "check that their machines are running and reachable from here"
             found: list[Row] = [
                 {"severity": "error", "about": "cluster", "text": f"{address}: {error}", "next": []}
                 for address, error in status["errors"].items()
@@ -183,7 +188,7 @@ class DashboardServer:
     async def _shards(self, request: Request) -> Response:
         status = self._readings.status
         if not status.get("reachable"):
-            raise InvalidRequest("no node has said yet how the cluster is")
+            raise InvalidRequest("no node has reported the cluster's status yet")
         listed = await ask_one(await self._readings.speaker(), "ListShards")
         return JSONResponse(shards_page(listed, status, one(request, "find").strip(), SHOWN_MAX))
 
@@ -216,13 +221,13 @@ class DashboardServer:
     async def _search(self, request: Request) -> Response:
         text = one(request, "text")
         if not text:
-            raise InvalidRequest("a text to search for is missing")
+            raise InvalidRequest("the search text must not be empty")
         names, more = await self._listed(request)
         found = await search(await gateways(self._places()), list(map(DocumentId.parse, names)), text, self._pasts.running)
         return JSONResponse({**found, "more": more or found["read"] < len(names)})
 
     async def _listed(self, request: Request) -> tuple[list[str], bool]:
-        """The first documents whose keys begin as asked, and whether there are more."""
+        """Return the first documents whose keys have the requested prefix, and whether there are more."""
         space, prefix = one(request, "space"), one(request, "prefix")
         check_space(space)
         found: list[str] = []
@@ -272,18 +277,18 @@ class DashboardServer:
         try:
             return self._actions, msgspec.json.decode(await request.body(), type=_Order)
         except UNDECODABLE as error:
-            raise InvalidRequest(f"this is no order: {error}") from None
+            raise InvalidRequest(f"cannot parse the action: {error}") from None
 
 
 class _Order(msgspec.Struct, forbid_unknown_fields=True):
-    """What the page wants to do. fields: see actions.py."""
+    """The request body of /api/line and /api/do: an action and its input fields (see actions.py)."""
 
     action: str
     fields: dict[str, str]
 
 
 async def _errors(ways: dict[str, Place], space: str) -> list[Row] | None:
-    """Recent failures of a space's code on all nodes, the newest first; None if the caller may not see them."""
+    """Return a space's recent errors from all nodes, newest first; None if the caller is not authorized to see them."""
     answers = await ask_all(ways, "ListSpaceErrors", space=space, limit=ERRORS_SHOWN_MAX)
     if any(isinstance(answer, REFUSALS) for answer in answers.values()):
         return None
@@ -303,7 +308,7 @@ def _target(request: Request) -> DocumentId:
 def _number(request: Request, name: str) -> int:
     text = one(request, name)
     if not text.isascii() or not text.isdigit() or len(text) > 9:
-        raise InvalidRequest(f"{name} is a number, not {text!r}")
+        raise InvalidRequest(f"{name} must be a number, not {text!r}")
     return int(text)
 
 
@@ -315,7 +320,7 @@ async def _file(request: Request) -> Response:
 
 async def _failed(request: Request, error: Exception) -> Response:
     assert isinstance(error, ClusterError)
-    only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # then there is no outcome to find out
+    only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # a read has no outcome to check
     step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)
     body = {"reason": error.reason, "message": error.message, "next": parts_of(step), "details": error.details}
     return JSONResponse({"error": body}, status_code=_STATUSES.get(error.reason, 503 if error.retryable else 409))

@@ -1,4 +1,4 @@
-"""The shards of a cluster for the page: how many are in which condition, and some of them, those that need attention first."""
+"""The dashboard's shard list: the number of shards in each condition, and one page of shards with the unhealthy ones first."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from cluster.overview.rows import Row, value_of
 SHOWN_MAX: Final = 200
 
 CONDITIONS: Final = ("no majority", "no leader", "halted", "lags", "lacks a replica", "changes", "fine")
-"""The worst first."""
+"""The shard conditions, from most to least severe."""
 
 
 def conditions(status: Mapping[str, Any]) -> dict[int, str]:
-    """The condition of each shard that is not fine. status: as `moot status --json` has it."""
+    """Return the condition of each unhealthy shard. `status` has the format of `moot status --json`."""
     found: dict[int, str] = {}
     told = (
         status["shards_without_quorum"],
@@ -32,7 +32,11 @@ def conditions(status: Mapping[str, Any]) -> dict[int, str]:
 
 
 def shards_page(listed: Any, status: Mapping[str, Any], wanted: str, limit: int) -> Row:
-    """listed: the answer of ListShards. wanted: a number, a node or a condition; empty for all."""
+    """Build the shard list for the UI.
+
+    listed: the ListShards response.
+    wanted: a shard ID, node or condition to filter by; empty for all shards.
+    """
     known = conditions(status)
     counts = Counter(known.get(shard.shard_id, CONDITIONS[-1]) for shard in listed.shards)
     rows = [_row(shard, known.get(shard.shard_id, CONDITIONS[-1])) for shard in listed.shards if _fits(shard, known, wanted)]
