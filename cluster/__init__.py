@@ -1,65 +1,66 @@
-"""Moot: documents that are small deterministic state machines, replicated by Raft.
+"""Moot: a distributed runtime for documents, which are small deterministic state machines replicated by Raft.
 
-The author of a document type imports everything from this package:
+Document code imports everything it needs from this package:
 
     from cluster import Command, Document, anyone, field, on, read
 
-A name is loaded when it is first used, so that tools which need only `cluster.ids` do not load the document runtime.
-docs/authoring/reference.md describes each name; `python -m cluster.documents.deploy.reference` prints that page.
+These names are loaded lazily, so that tools that need only `cluster.ids` do not load the document runtime.
+docs/authoring/reference.md describes each name; `python -m cluster.documents.deploy.reference` generates that page.
 
-The folders, in the order in which a request passes them. A module imports only from layers below its own (pyproject.toml).
+The packages are listed in the order in which a request passes through them. A module imports only from lower layers (see
+pyproject.toml).
 
-    client/           the Python client; sync.py is the same one for code without asyncio
-    gateway/          public gRPC and HTTP: decodes requests, checks who calls
-    http2/            the server below it: HTTP/2 and the gRPC wire protocol
-    node/             one running node: connects sockets, disks and clocks with the pump
+    client/           the asyncio Python client; sync.py is its synchronous counterpart
+    gateway/          the public gRPC and HTTP APIs: decodes requests and authenticates callers
+    http2/            the HTTP/2 server and the gRPC wire protocol
+    node/             the server process: connects sockets, disks and clocks to the node core
     transport/        connections between nodes
-    security/         secrets, certificates and tokens of a secure cluster
-    core/             the turns of a node: client streams and watches, heartbeats, snapshots, moves, splits of all its shards
-    router.py         finds the shard of a document and the node that leads it
-    shard/            one replica of a shard: proposals, applied commands, reads
-    session/          the client protocol: sequences, resending, flow control, for both sides
+    security/         the secrets, certificates and tokens of a secure cluster
+    core/             the sans-I/O node core: client streams, watches, heartbeats, snapshots, shard moves and splits
+    router.py         finds a document's shard and that shard's leader
+    shard/            one replica of a shard: proposes and applies commands, and serves reads
+    session/          both sides of the client protocol: sequence numbers, retries and flow control
     raft/             consensus
-    storage/          the Raft log, document records and history on disk
-    archive/          the form of what is kept in an object store
-    documents/        runs the code of document types: declarations, limits, state, views
-    typescript/       what authors write documents in TypeScript with
-    wasm/             runs the WebAssembly modules of documents
-    shardmap/         which shard owns which key hashes, and the nodes of the cluster
-    gossip/           which nodes are alive
-    placement/        decides where replicas are: repair, drain, balance, split
+    storage/          on-disk storage for the Raft log, document checkpoints and history
+    archive/          the format of backups in an object store
+    documents/        the document runtime: declarations, limits, state and views
+    typescript/       the library and build tool for documents written in TypeScript
+    wasm/             runs documents compiled to WebAssembly
+    shardmap/         the mapping from key hashes to shards, and the node registry
+    gossip/           failure detection
+    placement/        replica placement: repair, draining, rebalancing and splitting
 
-    cli/              the command `moot`
+    cli/              the `moot` command
     local/            runs a cluster as processes on this machine
     projects/         creates and compiles authors' projects
-    web/              the pages of `moot dev` and `moot dashboard`
-    overview/         asks a running cluster how it is, and says what is wrong
+    web/              the web UIs of `moot dev` and `moot dashboard`
+    overview/         collects the status of a running cluster and diagnoses problems
     stubs/            generates typed clients from the schema of a document type
-    replay/           runs the history of a document again, to show or check its past
-    restore/          makes the data of a node from the archive of a lost cluster
+    replay/           replays a document's history to inspect or verify past states
+    restore/          rebuilds a node's data from the archive of a lost cluster
     simulate/         runs a document in a test, without a cluster
-    workers/          functions that answer what documents ask
-    chaos/            what authors declare in chaos tests of their documents
-    pytest_plugin.py  the fixtures `simulate` and `chaos` for pytest
-    examples/         document types that work
-    health.py         the health check of a container
-    __main__.py       `python -m cluster` is the command `moot`
+    workers/          worker functions, which answer asks from documents
+    chaos/            the API for writing chaos tests of documents
+    pytest_plugin.py  the pytest fixtures `simulate` and `chaos`
+    examples/         example document types
+    health.py         the container health check
+    __main__.py       runs the `moot` command as `python -m cluster`
 
-    logs.py           names the events of the log, and writes it for people or for programs
-    errors.py         every error
+    logs.py           structured logging, as text or JSON
+    errors.py         the error hierarchy
     command_errors.py the exit codes and expected failures of `moot` commands
     rewording.py      clearer wording for error messages that are part of replicated answers
-    config.py         the settings of a node
-    access.py         who may do what in a secure cluster
+    config.py         node configuration
+    access.py         the access control state of a secure cluster
     python_support.py the Python versions that run nodes and documents
-    ids.py            names of nodes, shards, documents, principals
+    ids.py            identifiers of nodes, shards, documents and principals
     empty.py          shared empty containers
-    decoding.py       what decoders raise for bytes of others
+    decoding.py       the exceptions that decoding untrusted input can raise
     zstd.py           Zstandard compression, imported on first use
-    text_files.py     reads text files as people save them
-    other_name.py     gives the package two names, `moot` and `cluster`
-    durable_files.py  replaces small files so that a crash leaves the old content or the new
-    own_folders.py    keeps folders of data and secrets from other users, and out of git
+    text_files.py     decodes text files in UTF-8 or UTF-16
+    other_name.py     makes the package importable as both `moot` and `cluster`
+    durable_files.py  replaces small files atomically and durably
+    own_folders.py    keeps data and secrets directories private and out of git
     payloads.py       the types of the bytes that replies, deltas and events may carry
     v1/               code generated from proto/cluster/v1
 """

@@ -1,4 +1,4 @@
-"""`python -m cluster` is the command `moot`."""
+"""Runs the `moot` command as `python -m cluster`."""
 
 from cluster.cli.app import main
 

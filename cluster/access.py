@@ -1,9 +1,9 @@
-"""Who may do what in a secure cluster: keys of nodes, authorities that name users, roles, invitations, and which secrets count.
+"""The access control state of a secure cluster: node keys, authorities, roles, invitations and the current secrets.
 
-It is part of the decisions of the system document, so every node knows it, also while it is cut off. In a plain cluster it is
-empty, but for addresses that nodes announce to clients.
+This state is part of the cluster metadata, so every node can enforce it even during a network partition. In a plain cluster it
+holds only the addresses that nodes advertise to clients.
 
-Invariant: a name of an authority is never given to another issuer, and the authorities `moot` and `node` are the cluster's own.
+Invariant: an authority's name is never reassigned to another issuer, and `moot` and `node` are reserved for the cluster.
 """
 
 from __future__ import annotations
@@ -17,34 +17,37 @@ from cluster.errors import NodeRemoved
 from cluster.ids import NodeId, Principal
 
 CLUSTER_AUTHORITY: Final = "moot"
-"""The cluster itself and its documents act under it."""
+"""The authority of the cluster itself and of its documents."""
 NODE_AUTHORITY: Final = "node"
-"""Whoever can read the secrets of node n1 acts as `n1@node`, and is an operator."""
+"""Any process that can read the secrets of node n1 acts as `n1@node` and has the operator role."""
 ANYONE: Final = "anyone"
-"""Whoever comes without a token is `anyone@public`, if the cluster has the anonymous authority `public`."""
+"""The agent name of unauthenticated clients: they are `anyone@public` if the cluster has the anonymous authority `public`."""
 RESERVED_AUTHORITIES: Final = frozenset((CLUSTER_AUTHORITY, NODE_AUTHORITY))
 NEVER_REPRESENTED: Final = RESERVED_AUTHORITIES | {"staff"}
-"""Nobody acts for users of these authorities. By convention, those who run a cluster are `staff`."""
+"""The authorities whose users cannot have a delegate. By convention, cluster administrators belong to `staff`."""
 REVOKED_AHEAD_S: Final = 5
-"""So much may the clock of whoever signs tokens be ahead. Tokens that it has just made are revoked too."""
+"""The clock skew allowed for a token issuer. A revocation extends this far ahead, so that it covers freshly issued tokens."""
 
 
 class Role(enum.IntEnum):
-    """What a principal may do besides using documents."""
+    """A set of privileges that a principal can have in addition to using documents."""
 
     OBSERVER = 1
-    """See how the cluster is, but no contents of documents."""
+    """May view the cluster's status, but not the contents of documents."""
     OPERATOR = 2
-    """Everything."""
+    """May perform any operation."""
     OWNER = 3
-    """Deploy the code of one space, and see and repair its documents."""
+    """May deploy the code of one space, and inspect and repair its documents."""
     DELEGATE = 4
-    """Use documents as any user of one authority, but for those who have a role."""
+    """May use documents on behalf of any user of one authority, except users who have a role."""
 
 
 class NodeAccess(Struct, frozen=True, array_like=True):
-    """key: the fingerprint of the node's own key, empty in a plain cluster. client_address: `host:port` for clients, where it
-    is not the node's registered host and client port. distrusted: somebody who does not belong has this key.
+    """The security and client address information of one node.
+
+    key: the fingerprint of the node's key; empty in a plain cluster.
+    client_address: the `host:port` for clients, if it differs from the node's registered host and client port.
+    distrusted: whether the key has been reported as compromised.
     """
 
     node: NodeId
@@ -54,7 +57,12 @@ class NodeAccess(Struct, frozen=True, array_like=True):
 
 
 class SigningKey(Struct, frozen=True, array_like=True):
-    """A public key of an issuer. id: as tokens name it. algorithm: the only one that it is used with. key: in DER."""
+    """A public key with which an issuer's tokens are verified.
+
+    id: the key ID that tokens refer to.
+    algorithm: the only signature algorithm accepted for this key.
+    key: the key in DER format.
+    """
 
     id: str
     algorithm: str
@@ -62,11 +70,13 @@ class SigningKey(Struct, frozen=True, array_like=True):
 
 
 class Issuer(Struct, frozen=True, array_like=True):
-    """A provider of OpenID Connect, whose tokens count here.
+    """An OpenID Connect provider whose tokens the cluster accepts.
 
-    url, audience: as its tokens name them. keys: the newest ones that the cluster has seen. fetched: whether nodes ask the
-    issuer for newer ones. ca: the certificate (PEM) of the authority that signs that of the issuer; empty for the public ones.
-    spaces: the only ones where its users are heard; everywhere if there are none.
+    url, audience: the issuer and audience claims of its tokens.
+    keys: the latest signing keys known to the cluster.
+    fetched: whether nodes fetch new keys from the issuer.
+    ca: the CA certificate (PEM) that verifies the issuer's TLS certificate; empty to use the public CAs.
+    spaces: the spaces that its users are restricted to; empty for no restriction.
     """
 
     url: str
@@ -78,15 +88,15 @@ class Issuer(Struct, frozen=True, array_like=True):
 
 
 def origin_of(url: str) -> str:
-    """Its site, as browsers name it: https://login.example"""
+    """Return the web origin of a URL, such as `https://login.example`."""
     return "/".join(url.split("/", 3)[:3])
 
 
 class Login(Struct, frozen=True, array_like=True):
-    """What pages need so that users of an authority log in at its issuer.
+    """The configuration that browser pages need to log users in at an authority's issuer.
 
-    client_id: of these pages there; empty if they get tokens by code of their own. reach: origins to which pages of its spaces
-    may connect, beside the issuer.
+    client_id: the pages' OAuth client ID; empty if they obtain tokens with their own code.
+    reach: the origins, other than the issuer, that pages of the authority's spaces may connect to.
     """
 
     authority: str
@@ -95,10 +105,11 @@ class Login(Struct, frozen=True, array_like=True):
 
 
 class Authority(Struct, frozen=True, array_like=True):
-    """Vouches for users: `staff` for `alice@staff`. issuer: who signs their tokens; None if the cluster itself does.
+    """An identity provider that the cluster trusts, such as `staff` in `alice@staff`.
 
-    anonymous: the spaces whose pages are open to all who come without a token, as ANYONE of this authority. It has no other
-    users. None for all other authorities.
+    issuer: the provider that signs its users' tokens; None if the cluster signs them.
+    anonymous: for an anonymous authority, the spaces whose pages are open to unauthenticated clients. These clients act as
+    ANYONE, the authority's only user. None for all other authorities.
     """
 
     name: str
@@ -109,31 +120,41 @@ class Authority(Struct, frozen=True, array_like=True):
 
     @property
     def spaces(self) -> tuple[str, ...]:
-        """The only ones where its users are heard; everywhere if there are none."""
+        """The spaces that this authority's users are restricted to; empty for no restriction."""
         return self.anonymous or (self.issuer.spaces if self.issuer is not None else ())
 
 
 class Grant(Struct, frozen=True, array_like=True):
-    """scope: the space of an OWNER, the authority of a DELEGATE; empty for other roles."""
+    """The assignment of a role to a principal.
+
+    scope: the space of an OWNER or the authority of a DELEGATE; empty for other roles.
+    """
 
     principal: str
     role: Role
     scope: str = ""
 
     def __str__(self) -> str:
-        """The role, as the command line has it."""
+        """Format the role as it is written on the command line."""
         return f"{self.role.name.lower()}:{self.scope}" if self.scope else self.role.name.lower()
 
 
 class Revocation(Struct, frozen=True, array_like=True):
-    """Tokens of a principal that were made until then count no more, whoever signed them. until_s: Unix seconds."""
+    """The revocation of all tokens issued to a principal up to a point in time, regardless of their issuer.
+
+    until_s: that point in time, in Unix seconds.
+    """
 
     principal: str
     until_s: int
 
 
 class Invitation(Struct, frozen=True, array_like=True):
-    """Lets one new node join. secret: a digest of what the node must show. used_by: the data directory that used it."""
+    """A single-use join token that admits one new node.
+
+    secret: a digest of the secret that the node must present.
+    used_by: the ID of the data directory that used the invitation.
+    """
 
     secret: bytes
     expires_ms: int
@@ -141,12 +162,15 @@ class Invitation(Struct, frozen=True, array_like=True):
     used_by: bytes = b""
 
     def admits(self, directory: bytes, now_ms: int) -> bool:
-        """Whether the node with this data directory may join. It may ask again, because an answer can be lost."""
+        """Whether the node with this data directory may join. The same node may retry, because a response can be lost."""
         return self.used_by == directory if self.used_by else self.expires_ms > now_ms
 
 
 class Change(Struct, frozen=True, array_like=True):
-    """One entry in the history of access. at_ms: Unix milliseconds."""
+    """An entry in the audit log of access control changes.
+
+    at_ms: the time of the change, in Unix milliseconds.
+    """
 
     at_ms: int
     by: str
@@ -155,11 +179,14 @@ class Change(Struct, frozen=True, array_like=True):
 
 
 class SecretsInForce(Struct, frozen=True, array_like=True):
-    """Which secrets replaced those with which the cluster began. What they are stands in no decision: nodes give them to each
-    other.
+    """Metadata that identifies the cluster's current secrets after a rotation.
 
-    number: rises with each replacement. fingerprint: tells them apart. made_by: the node that has them in any case. safe_from:
-    those with a lower number are known to somebody who does not belong.
+    The secrets themselves are never stored in the cluster metadata; nodes send them directly to each other.
+
+    number: the generation of the secrets, which increases with each rotation.
+    fingerprint: distinguishes one set of secrets from another.
+    made_by: the node that generated the secrets, and is therefore certain to have them.
+    safe_from: the oldest generation that is not compromised.
     """
 
     number: int = 0
@@ -169,7 +196,10 @@ class SecretsInForce(Struct, frozen=True, array_like=True):
 
 
 class Access(Struct, frozen=True, array_like=True):
-    """changes: the newest ones."""
+    """The complete access control state of a cluster.
+
+    changes: the most recent entries of the audit log.
+    """
 
     nodes: tuple[NodeAccess, ...] = ()
     authorities: tuple[Authority, ...] = ()
@@ -181,20 +211,20 @@ class Access(Struct, frozen=True, array_like=True):
 
     @property
     def secure(self) -> bool:
-        """Whether nodes and users have to prove who they are."""
+        """Whether nodes and users must authenticate."""
         return any(each.key for each in self.nodes)
 
     def node(self, name: str) -> NodeAccess | None:
-        """What is known of a node beyond its registration."""
+        """Return a node's key and client address, if any are recorded."""
         return next((each for each in self.nodes if each.node == name), None)
 
     @property
     def distrusted(self) -> frozenset[NodeId]:
-        """The nodes that were stolen. Nobody talks to them any more."""
+        """The nodes that were reported as compromised. No other node communicates with them."""
         return frozenset([each.node for each in self.nodes if each.distrusted])
 
     def check_trusted(self, node: str) -> None:
-        """Raises NodeRemoved for a node that was stolen."""
+        """Raise NodeRemoved if the node was reported as compromised."""
         if node in self.distrusted:
             raise NodeRemoved(f"node {node} was stolen, and is not trusted any more", node=node)
 
@@ -203,7 +233,7 @@ class Access(Struct, frozen=True, array_like=True):
 
     @property
     def owners(self) -> dict[str, frozenset[str]]:
-        """Who owns each space that has owners."""
+        """The owners of each space that has any."""
         owners: dict[str, set[str]] = {}
         for each in self.grants:
             if each.role is Role.OWNER:
@@ -220,11 +250,11 @@ class Access(Struct, frozen=True, array_like=True):
         return {principal: frozenset(authorities) for principal, authorities in delegates.items()}
 
     def revoked_until_s(self, principal: str) -> int:
-        """Tokens of this principal count only if they were made later, Unix seconds; 0 if they all count."""
+        """Return the time, in Unix seconds, up to which the principal's tokens are revoked; 0 if none are."""
         return next((each.until_s for each in self.revocations if each.principal == principal), 0)
 
     def allows(self, who: Principal, role: Role, space: str = "") -> bool:
-        """Whether a principal has a role, or a higher one. space: of the documents concerned, for Role.OWNER."""
+        """Whether a principal has the role or a higher one. For Role.OWNER, `space` is the space being accessed."""
         if who.authority == NODE_AUTHORITY:
             return True
         name = str(who)
@@ -239,19 +269,19 @@ NO_ACCESS: Final = Access()
 
 
 def on_behalf_of(caller: str) -> Principal:
-    """The sender under which a node passes the request of a caller on to the system document: `alice@staff@moot`.
+    """Return the sender under which a node forwards a caller's request to the system document: `alice@staff@moot`.
 
-    All releases admit every sender of the authority `moot` there, and keep who it was.
+    The system document of every release accepts any sender of the authority `moot` and records it.
     """
     return Principal(caller, CLUSTER_AUTHORITY)
 
 
 def represented(sender: Principal) -> Principal | None:
-    """The caller for whom a node sent a request to the system document; None if it was the cluster itself."""
+    """Return the caller on whose behalf a node sent a request to the system document; None if the cluster itself sent it."""
     return Principal.parse(sender.agent) if sender.authority == CLUSTER_AUTHORITY and "@" in sender.agent else None
 
 
 def caller_of(by: str) -> str:
-    """Who is behind a sender that the system document has kept: `alice@staff` for `alice@staff@moot`."""
+    """Return the original caller of a sender that the system document recorded: `alice@staff` for `alice@staff@moot`."""
     caller = by.removesuffix(f"@{CLUSTER_AUTHORITY}")
     return caller if "@" in caller else by

@@ -1,13 +1,13 @@
-"""The configuration of one node: `moot.toml`, overridden by environment variables `MOOT_*`, overridden by flags.
+"""Node configuration, loaded from `moot.toml`, then `MOOT_*` environment variables, then flags. Later sources take precedence.
 
-All values are checked before the node opens anything, and each value knows its source. Settings here never change the result of
-a command. Budgets and bounds of documents do, so they are settings of their space, which logged commands change; nodes with
-different configurations therefore stay equal.
+All values are validated before the node opens any file or socket, and the source of each value is recorded. No node setting
+affects the result of a command, so nodes with different configurations cannot diverge. Document budgets and limits do affect
+results, which is why they are space settings and change only through logged commands.
 
-Unknown names in the file are refused. Unknown variables `MOOT_*` are ignored: container platforms set variables like
-`<SERVICE>_PORT` for every service, and a service may be called moot.
+Unknown names in the file are rejected. Unknown `MOOT_*` variables are ignored, because container platforms set variables such
+as `<SERVICE>_PORT` for every service, and a service may be named moot.
 
-Invariant: a NodeConfig that exists is legal. Nothing here reads a clock, the environment or a socket; `load` reads one file.
+Invariant: every NodeConfig instance is valid. This module reads no clock, environment or socket; `load` reads one file.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ SHARDS_DEFAULT = 3
 PEER_PORT_DEFAULT = 7401
 REPLICATION_FACTOR_DEFAULT = 3
 SHARDS_MAX = 16_384
-"""Ten thousand idle shards cost a node almost nothing. Only the shard map grows with their number, by about 50 bytes each."""
+"""Even ten thousand idle shards cost a node almost nothing. Only the shard map grows, by about 50 bytes per shard."""
 RESTART = "restart"
 NEW_NODE = "new node"
 NEW_CLUSTER = "new cluster"
-"""When a changed setting counts: from the next start of the node, or only while its directory or the whole cluster is new."""
+"""When a changed setting takes effect: at the node's next start, only on a new node, or only in a new cluster."""
 ELECTION_HEARTBEATS_MIN = 3
 LEASE_HEARTBEATS_MIN = 3
-"""A shorter lease could end before it is renewed: the answer to a heartbeat may wait for the follower's next heartbeat."""
+"""A shorter lease could expire before its renewal, because a heartbeat response may wait for the follower's next heartbeat."""
 
 _BINARY_UNITS = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 _ORIGIN = re.compile(r"https?://[a-z0-9.-]+(:[0-9]{1,5})?", re.IGNORECASE)
@@ -55,7 +55,7 @@ _HOST = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.-]{0,251}[A-Za-z0-9])?\Z|[0-9A-Fa-
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """Integers low..high, both legal."""
+    """A constraint that allows the integers from `low` to `high`, inclusive."""
 
     low: int
     high: int
@@ -69,7 +69,7 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One of a few values."""
+    """A constraint that allows a fixed set of values."""
 
     options: tuple[str | int, ...]
 
@@ -82,7 +82,11 @@ class Choice:
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """Text that `check` accepts. shape: the description of legal text."""
+    """A constraint that allows the strings that satisfy a predicate.
+
+    shape: a human-readable description of the allowed strings.
+    check: the predicate.
+    """
 
     shape: str
     check: Callable[[str], bool]
@@ -114,18 +118,18 @@ _PATH = Text("a path without control characters", lambda text: bool(text) and te
 _OPTIONAL_ADDRESS = Text("a host name or an IP address; empty for none", lambda text: not text or bool(_HOST.match(text)))
 _OPTIONAL_HOST_PORT = Text("host:port; empty for none", lambda text: not text or _is_host_port(text))
 ARCHIVE = Text(
-    "a folder as /path or file:///path, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix; empty for none",
+    "a directory as /path or file:///path, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix; empty for none",
     lambda text: not text or (text.isprintable() and bool(_ARCHIVE.fullmatch(text))),
 )
 _OPTIONAL_PATH = Text("a path without control characters; empty for none", lambda text: text.isprintable())
 _MARKER = Text(
-    "at most 64 printable characters, empty for off", lambda text: len(text) <= 64 and (not text or text.isprintable())
+    "at most 64 printable characters; empty to disable", lambda text: len(text) <= 64 and (not text or text.isprintable())
 )
 
 
 @dataclass(frozen=True, slots=True)
 class InitialNode:
-    """One of the first nodes of a cluster, with its addresses. Written `id=host:client_port:peer_port:gossip_port`."""
+    """A bootstrap member of a cluster and its addresses, written `id=host:client_port:peer_port:gossip_port`."""
 
     node_id: NodeId
     host: str
@@ -148,7 +152,7 @@ class InitialNode:
 
     @classmethod
     def parse(cls, text: str) -> InitialNode:
-        """Read `id=host:client_port:peer_port:gossip_port` (IPv6 hosts in brackets). Raises ConfigurationInvalid."""
+        """Parse `id=host:client_port:peer_port:gossip_port` (IPv6 hosts in brackets). Raises ConfigurationInvalid."""
         found = re.fullmatch(r"([^=]+)=(?:\[([^\]]+)\]|([^:\[\]]+)):([0-9]{1,5}):([0-9]{1,5}):([0-9]{1,5})", text.strip())
         if not found:
             _refuse("initial_nodes", text, "id=host:client_port:peer_port:gossip_port")
@@ -157,7 +161,7 @@ class InitialNode:
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Read `host:port` (IPv6 hosts in brackets). Without a port it is the default peer port. Raises ConfigurationInvalid."""
+    """Parse `host:port` (IPv6 hosts in brackets). The port defaults to the default peer port. Raises ConfigurationInvalid."""
     found = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\[\]]+))(?::([0-9]{1,5}))?", address.strip())
     host, port = (found[1] or found[2], int(found[3] or PEER_PORT_DEFAULT)) if found else ("", 0)
     if host not in _ADDRESS or port not in _PORT:
@@ -166,36 +170,38 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def address_text(host: str, port: int) -> str:
-    """`host:port`, with an IPv6 host in brackets."""
+    """Format `host:port`, with an IPv6 host in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def number_of(name: str, text: str) -> int | None:
-    """The number of a setting, from text. If it counts bytes it may have a unit, as in `16 MiB`. None if it is no number."""
+    """Parse a numeric setting, or return None if it is not a number. Byte sizes may have a unit, as in `16 MiB`."""
     found = _BYTES.match(text) if "_bytes" in name else re.match(r"([0-9]{1,100})()\Z", text)
     return int(found[1]) * _BINARY_UNITS[found[2] or ""] if found else None
 
 
 def is_origin(text: str) -> bool:
-    """Whether this names a web site as browsers do: `https://app.example`."""
+    """Whether the string is a web origin, such as `https://app.example`."""
     return bool(_ORIGIN.fullmatch(text))
 
 
 def _is_http_url(text: str) -> bool:
-    """Whether this is an address on the web without a name and a password, which the log would show."""
+    """Whether the string is an HTTP(S) URL without embedded credentials, which would leak into the log."""
     return bool(_HTTP_URL.fullmatch(text))
 
 
 def is_wildcard(host: str) -> bool:
-    """Whether it stands for all addresses of a machine (0.0.0.0, ::). A node can listen there, but nobody can dial it."""
+    """Whether the host is a wildcard address (0.0.0.0 or ::), which a node can listen on but peers cannot dial."""
     return not host.strip("0.:")
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """The description of a setting, for `moot config show`, the help of commands and docs/settings.md.
+    """The description of a setting, used by `moot config show`, CLI help and docs/settings.md.
 
-    why: what it does, and a reason to change it. change: RESTART, NEW_NODE or NEW_CLUSTER.
+    legal: the allowed values.
+    why: what the setting does and when to change it.
+    change: when a new value takes effect: RESTART, NEW_NODE or NEW_CLUSTER.
     """
 
     name: str
@@ -212,413 +218,430 @@ def _setting(legal: Range | Choice | Text | None, why: str, *, unit: str = "", c
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """All settings of one node. Raises ConfigurationInvalid when it is made from illegal values.
+    """The validated settings of one node. The constructor raises ConfigurationInvalid if a value is not valid.
 
-    origins: name of a setting -> its source, for `sources`. It is ignored when two configurations are compared.
+    origins: the source of each setting, by name, for `sources`. It is ignored when configurations are compared.
     """
 
     node_id: str = _setting(
-        _NODE, "the name of the node; that of a removed node is never free again; no default", change=NEW_NODE
+        _NODE, "the node's unique name (required); the name of a removed node can never be reused", change=NEW_NODE
     )
-    data_dir: str = _setting(_PATH, "the directory for all data of the node, on a disk with a fast fsync; no default")
+    data_dir: str = _setting(_PATH, "the directory for all of the node's data (required); use a disk with low fsync latency")
     host: str = _setting(
         _ADDRESS,
-        "where the node listens for other nodes; an address of the machine lets those of other machines in, and by default "
-        "none comes in, because a plain cluster trusts them",
+        "the address on which the node listens for peers; the default accepts only local peers, because a plain cluster does "
+        "not authenticate them; set it to a network address to accept peers on other machines",
         default="127.0.0.1",
     )
     client_host: str = _setting(
         _ADDRESS,
-        "where the node listens for clients, if they are in another network than the nodes; if this is not set, a secure "
-        "cluster uses `host`, and a plain one uses it too if it is on loopback; a plain one trusts nobody on other machines",
+        "the address on which the node listens for clients, if they use a different network than peers; if unset, a secure "
+        "cluster uses `host`, and a plain cluster does so only if `host` is a loopback address; a plain cluster never trusts "
+        "remote clients",
         default="127.0.0.1",
     )
     client_port: int = _setting(
         _PORT,
-        "the port for clients: gRPC, and HTTP requests to documents; another one for each node of a machine",
+        "the port for client traffic (gRPC and HTTP requests to documents); each node on a machine needs its own",
         default=7400,
     )
     grpc_server: str = _setting(
         Choice(("http2", "grpcio")),
-        "has no effect: there is one server for gRPC and HTTP",
+        "has no effect, because a single server handles both gRPC and HTTP",
         default="http2",
         kw_only=True,
     )
     peer_port: int = _setting(
-        _PORT, "the port for replication between nodes, TCP; another one for each node of a machine", default=PEER_PORT_DEFAULT
+        _PORT, "the TCP port for replication between nodes; each node on a machine needs its own", default=PEER_PORT_DEFAULT
     )
-    gossip_port: int = _setting(_PORT, "the port for gossip, UDP and TCP; another one for each node of a machine", default=7402)
+    gossip_port: int = _setting(_PORT, "the UDP and TCP port for gossip; each node on a machine needs its own", default=7402)
     http_port: int = _setting(
         Range(0, 65535),
-        "a further port for HTTP requests to documents, on loopback only and without TLS, for a proxy on the same machine; 0 "
-        "is off",
+        "an additional loopback-only port without TLS for HTTP requests to documents, intended for a local reverse proxy; 0 "
+        "disables it",
         default=0,
     )
     metrics_port: int = _setting(
         Range(0, 65535),
-        "a port for metrics, on loopback only, for a Prometheus on the same machine that has no token; 0 is off",
+        "a loopback-only port that serves metrics without authentication, intended for a local Prometheus; 0 disables it",
         default=0,
     )
     traces: str = _setting(
         Text("http(s)://host:port, with or without a path; empty for none", lambda text: not text or _is_http_url(text)),
-        "where the node exports traces: a collector that takes OpenTelemetry's protocol over HTTP, such as Jaeger or Tempo at "
-        "port 4318; OTEL_EXPORTER_OTLP_HEADERS has what else it wants, such as a token",
+        "the OTLP/HTTP endpoint to which the node exports traces, such as Jaeger or Tempo on port 4318; set "
+        "OTEL_EXPORTER_OTLP_HEADERS for any headers that the collector requires, such as a token",
         default="",
         kw_only=True,
     )
     traces_permille: int = _setting(
         Range(0, 1000),
-        "how many of a thousand calls are recorded whose callers say nothing of traces",
+        "the trace sampling rate, per thousand, for calls that carry no trace context",
         default=10,
         kw_only=True,
     )
     traces_slow_ms: int = _setting(
         Range(0, 3_600_000),
-        "a call that takes longer is always recorded, as one that fails by a fault is; 0 for none",
+        "the latency above which a call is always traced, as are calls that fail because of a fault; 0 disables this threshold",
         unit="ms",
         default=1_000,
         kw_only=True,
     )
     traces_keys: str = _setting(
         Choice(("off", "on")),
-        "on shows the collector the keys of documents; they may name people",
+        "whether exported traces include document keys, which may contain personal data",
         default="off",
         kw_only=True,
     )
     initial_nodes: tuple[InitialNode, ...] = _setting(
         None,
-        "the first nodes of a new cluster, the same list on all of them; later it only helps to find nodes with a new address",
+        "the bootstrap members of a new cluster, which must be the same list on all of them; after the first start, it is "
+        "used only to find nodes whose address has changed",
         change=NEW_NODE,
         default=(),
     )
     join: tuple[str, ...] = _setting(
         None,
-        "peer addresses of one or more nodes of the cluster to join; later they only help to find nodes with a new address",
+        "the peer addresses of one or more nodes of the cluster to join; after joining, they are used only to find nodes "
+        "whose address has changed",
         change=NEW_NODE,
         default=(),
     )
     init: str = _setting(
         Choice(("off", "on", "secure")),
-        "on starts a new cluster with only this node, if data_dir is empty; it is secure if other machines can reach the node, "
-        "and with `secure` on loopback too",
+        "`on` bootstraps a new single-node cluster if data_dir is empty; that cluster is secure if the node is reachable from "
+        "other machines; `secure` makes it secure even on loopback",
         change=NEW_CLUSTER,
         default="off",
     )
     shard_count: int = _setting(
         Range(1, SHARDS_MAX),
-        "the number of shards of a new cluster; one for each node of a small cluster, because few shards make large batches; "
-        "large and busy ones are split later",
+        "the initial number of shards; use one per node in a small cluster, because fewer shards allow larger batches; large "
+        "or busy shards are split automatically later",
         change=NEW_CLUSTER,
         default=SHARDS_DEFAULT,
     )
     replication_factor: int = _setting(
         Choice((1, 3, 5, 7)),
-        "replicas of each shard; 3 survive the loss of one node, 5 of two",
+        "the number of replicas of each shard; 3 tolerates one node failure, and 5 tolerates two",
         change=NEW_CLUSTER,
         default=REPLICATION_FACTOR_DEFAULT,
     )
     labels: Mapping[str, str] = _setting(
         None,
-        "the host and the zone of the node, if several nodes can fail together; replicas of a shard are placed in different "
-        "hosts and zones",
+        "the node's failure domains (host and zone); set them if several nodes can fail together, so that the replicas of a "
+        "shard are spread across hosts and zones",
         default_factory=dict,
     )
     heartbeat_interval_ms: int = _setting(
         Range(10, 10_000),
-        "the time between heartbeats; longer with a longer election timeout, to save traffic; at most a third of that, and "
-        "better a sixth, so that several may be lost",
+        "the interval between Raft heartbeats; it must be at most a third of the election timeout, and preferably a sixth, to "
+        "tolerate lost heartbeats; increase both to reduce traffic",
         unit="ms",
         default=150,
     )
     election_timeout_ms: int = _setting(
         Range(100, 60_000),
-        "how long a leader may be silent before an election; longer if slow disks or busy machines cause elections, shorter to "
-        "be without a leader for less time",
+        "how long a follower waits without contact from the leader before it starts an election; increase it if slow disks or "
+        "busy machines cause spurious elections, and decrease it for faster failover",
         unit="ms",
         default=1000,
     )
     lease_reads: str = _setting(
         Choice(("off", "on")),
-        "on lets a leader answer reads without asking other nodes, which is safe only if lease_drift_ms is right; before you "
-        "turn it off again, keep the node stopped for an election timeout",
+        "`on` lets a leader serve reads under a lease, without contacting other nodes, which is safe only if clock drift "
+        "stays within lease_drift_ms; before turning it off again, keep the node stopped for one election timeout",
         default="off",
     )
     lease_drift_ms: int = _setting(
         Range(0, 60_000),
-        "how far two clocks may drift apart during one election timeout; more if machines stand still or their clocks are set "
-        "in jumps; used only with lease_reads",
+        "the maximum drift between two nodes' clocks during one election timeout, used only with lease_reads; increase it if "
+        "machines can be paused or their clocks can jump",
         unit="ms",
         default=100,
     )
     fsync_mode: str = _setting(
         Choice(FSYNC_MODES),
-        "where fsync runs: in the main thread (inline), which is best for fast disks, in its own thread, or chosen by the "
-        "measured speed of the disk (auto); name one to compare measurements",
+        "where fsync runs: `inline` on the main thread, which is best for fast disks, or `thread` on a dedicated thread; "
+        "`auto` chooses by measured disk latency; set a fixed mode for comparable benchmarks",
         default="auto",
     )
     disk_free_bytes_min: int = _setting(
         Range(0, 1 << 44),
-        "with less free disk the node refuses writes and serves only reads; more for large shards, because a compaction and a "
-        "snapshot need room",
+        "the free disk space below which the node rejects writes and serves only reads; increase it for large shards, because "
+        "compactions and snapshots need temporary space",
         unit="bytes",
         default=512 << 20,
     )
     cache_bytes_max: int = _setting(
         Range(8 << 20, 1 << 44),
-        "the memory for documents; more on a large machine, so that fewer are read from disk again",
+        "the size of the in-memory document cache; increase it on a large machine to reduce disk reads",
         unit="bytes",
         default=256 << 20,
     )
     checkpoints: str = _setting(
         Choice(("on", "off")),
-        "off never writes documents to their records, so that a restart replays the whole log; only to measure replay",
+        "`off` disables document checkpoints, so that a restart replays the whole log; use it only to benchmark replay",
         default="on",
     )
     apply_slice_ms: int = _setting(
         Range(1, 1000),
-        "how long commands run before answers are sent; shorter for quicker answers, longer for more commands per second",
+        "how long the node applies commands before it sends responses; decrease it for lower latency, and increase it for "
+        "higher throughput",
         unit="ms",
         default=5,
     )
     snapshot_bytes_per_second: int = _setting(
         Range(64 << 10, 1 << 40),
-        "the rate of snapshot transfers; more for fast networks, so that new replicas are there sooner, less to leave more to "
-        "clients; a gigabyte takes 15 seconds",
+        "the rate limit for snapshot transfers; increase it on fast networks to build new replicas sooner, and decrease it to "
+        "leave more bandwidth for clients; at the default, a gigabyte takes 15 seconds",
         unit="bytes",
         default=64 << 20,
     )
     placement: str = _setting(
         Choice(("on", "off")),
-        "on replaces the replicas of dead nodes, and balances leaders and replicas; off if people place them; use the same "
-        "value on all nodes",
+        "`on` automatically replaces the replicas of dead nodes and rebalances leaders and replicas; use `off` for manual "
+        "placement; use the same value on all nodes",
         default="on",
     )
     placement_dead_after_ms: int = _setting(
         Range(1_000, 86_400_000),
-        "how long a node must be dead before its replicas are rebuilt; longer than your machines take to start again, because "
-        "all data is sent again",
+        "how long a node must be down before its replicas are rebuilt elsewhere; set it longer than your machines take to "
+        "reboot, because a rebuild copies all of the node's data",
         unit="ms",
         default=300_000,
     )
     placement_warm_up_ms: int = _setting(
         Range(0, 3_600_000),
-        "how long a new leader of shard 0 waits for reports before it moves replicas; longer if nodes start slowly; it begins "
-        "at once if nine of ten shards have reported",
+        "how long a new leader of shard 0 waits for shard reports before it moves replicas; the wait ends early once 90% of "
+        "the shards have reported; increase it if nodes start slowly",
         unit="ms",
         default=60_000,
     )
     placement_balance_after_ms: int = _setting(
         Range(0, 86_400_000),
-        "how long the nodes must be unchanged before replicas are balanced; longer if nodes come and go often",
+        "how long the set of nodes must be stable before replicas are rebalanced; increase it if nodes join and leave "
+        "frequently",
         unit="ms",
         default=30_000,
     )
     placement_moves_max: int = _setting(
         Range(1, 64),
-        "how many replicas a node receives, and sends, at the same time; more do not finish sooner, because they share "
-        "snapshot_bytes_per_second",
+        "the maximum number of replicas that a node receives, or sends, concurrently; a higher value does not speed up moves, "
+        "because they share snapshot_bytes_per_second",
         default=2,
     )
     placement_split_bytes: int = _setting(
         Range(1 << 16, 1 << 44),
-        "a larger shard is split; less for quicker moves; the default takes half a minute to send to a new replica, and "
-        "seconds to copy at the split",
+        "the size above which a shard is split; decrease it for faster moves; a shard of the default size takes half a minute "
+        "to send to a new replica, and seconds to copy during a split",
         unit="bytes",
         default=512 << 20,
     )
     placement_split_documents: int = _setting(
         Range(100, 1 << 40),
-        "a shard with more documents is split; less if listing and counting them takes too long, which are seconds for a "
-        "million",
+        "the number of documents above which a shard is split; decrease it if listing and counting are too slow (a million "
+        "documents take seconds)",
         default=1_000_000,
     )
     placement_split_load_percent: int = _setting(
         Range(0, 100),
-        "a shard is split if its commands use more of a core for minutes; a node has one core, and receiving and answering "
-        "commands takes as much again; 0 never splits for load",
+        "a shard is split if executing its commands uses more than this percentage of a CPU core for several minutes; a node "
+        "runs on one core, and handling requests and responses costs about as much as executing them; 0 disables load-based "
+        "splitting",
         default=25,
     )
     runaway_cpu_ms: int = _setting(
         Range(100, 600_000),
-        "a command or read is interrupted if it uses so much more CPU time than its steps explain",
+        "a command or read is interrupted if its CPU time exceeds the time expected for its metered steps by this much",
         unit="ms",
         default=1_000,
     )
     runaway_memory_bytes: int = _setting(
         Range(16 * 1024 * 1024, 1 << 40),
-        "a command or read is interrupted if the node's memory grows by more while it runs",
+        "a command or read is interrupted if the node's memory usage grows by more than this while it runs",
         unit="bytes",
         default=512 * 1024 * 1024,
     )
     watchdog_ms: int = _setting(
         Range(100, 600_000),
-        "the node exits if a command runs longer and was not interrupted; longer on machines so slow that a legal one takes "
-        "seconds",
+        "the node exits if a command runs longer than this without being interrupted; increase it on machines so slow that a "
+        "legitimate command takes seconds",
         unit="ms",
         default=10_000,
     )
     log_level: str = _setting(
         Choice(LOG_LEVELS),
-        "the least severe lines of the log; info has one for each change of role or configuration, debug helps to find bugs",
+        "the minimum severity to log; `info` logs every change of Raft role or configuration, and `debug` is for "
+        "troubleshooting",
         default="info",
     )
     log_format: str = _setting(
         Choice(LOG_FORMATS),
-        "json writes an object for each line, with time, level, event, node and what the event is about; for programs that "
-        "collect logs",
+        "`json` writes one object per line, with the time, level, event, node and event fields, for log collectors",
         default="text",
         kw_only=True,
     )
     poison_hook: str = _setting(
-        _MARKER, "TEST HOOK: the process exits at a command whose payload contains this text; empty is off", default=""
+        _MARKER, "TEST HOOK: the process exits on a command whose payload contains this string; empty disables it", default=""
     )
     divergence_hook: str = _setting(
         _MARKER,
-        "TEST HOOK: node,node:text; on these nodes handlers see the name of the node instead of the text; empty is off",
+        "TEST HOOK: node,node:text; on the listed nodes, handlers see the node's name in place of the text; empty disables it",
         default="",
     )
     _: KW_ONLY
     halt_hook: str = _setting(
-        _MARKER, "TEST HOOK: a replica halts at a command whose payload contains this text; empty is off", default=""
+        _MARKER, "TEST HOOK: a replica halts on a command whose payload contains this string; empty disables it", default=""
     )
     meter_hook: int = _setting(
-        Range(0, 1), "TEST HOOK: with 1 no steps are charged, so only the guard ends a runaway", default=0
+        Range(0, 1), "TEST HOOK: 1 disables step metering, so that only the runaway guard can stop a handler", default=0
     )
     advertise: str = _setting(
         _OPTIONAL_ADDRESS,
-        "the address under which other nodes reach this one, if it is not `host`; needed if that is 0.0.0.0 or ::, unless "
-        "initial_nodes has the node",
+        "the address at which peers reach this node, if it differs from `host`; required if `host` is 0.0.0.0 or ::, unless "
+        "initial_nodes lists this node",
         default="",
     )
     advertise_peer_port: int = _setting(
         Range(0, 65535),
-        "the port under which other nodes reach `peer_port`, if a container or a router forwards another one; 0 if not",
+        "the port at which peers reach `peer_port`, if a container or router maps it to a different port; 0 if it is not "
+        "mapped",
         default=0,
     )
-    advertise_gossip_port: int = _setting(Range(0, 65535), "the same for `gossip_port`, UDP and TCP", default=0)
+    advertise_gossip_port: int = _setting(
+        Range(0, 65535),
+        "the UDP and TCP port at which peers reach `gossip_port`; 0 if it is not mapped to a different port",
+        default=0,
+    )
     advertise_clients: str = _setting(
         _OPTIONAL_HOST_PORT,
-        "the address under which clients reach this node, if it is not that for other nodes with client_port; for nodes behind "
-        "NAT or a load balancer",
+        "the address at which clients reach this node, for nodes behind NAT or a load balancer; defaults to the host "
+        "advertised to peers, with client_port",
         default="",
     )
     secrets_file: str = _setting(
         _OPTIONAL_PATH,
-        "what `moot secrets create` printed, the same file on all nodes of a new secure cluster; later it only counts if it "
-        "has newer secrets than the node, which replaced them while it was away",
+        "a file with the output of `moot secrets create`, which must be the same on all nodes of a new secure cluster; later "
+        "it is used only if it has newer secrets than the node, because the node was offline during a rotation",
         change=NEW_NODE,
         default="",
     )
     invitation: str = _setting(
         _OPTIONAL_PATH,
-        "what `moot node invite` printed, or a file that has it, for a node that joins a secure cluster; read only until the "
-        "node has a cluster",
+        "the join token printed by `moot node invite`, or a file that contains it, for joining a secure cluster; it is "
+        "ignored once the node has joined",
         change=NEW_NODE,
         default="",
         repr=False,
     )
     client_names: tuple[str, ...] = _setting(
         None,
-        "further host names and IP addresses by which clients reach a node of a secure cluster; its certificate has them",
+        "additional host names and IP addresses at which clients reach this node in a secure cluster; they are added to its "
+        "TLS certificate",
         default=(),
     )
     http_origins: tuple[str, ...] = _setting(
         None,
-        "other web sites whose pages may use the cluster, such as https://app.example; those of its own documents always may",
+        "additional web origins whose pages may use the cluster, such as https://app.example; pages served by the cluster's "
+        "own documents are always allowed",
         default=(),
     )
     client_certificate: str = _setting(
         _OPTIONAL_PATH,
-        "a certificate chain for clients (PEM), instead of one that the cluster signs; read again when it changes",
+        "a certificate chain (PEM) to present to clients instead of the one that the cluster issues; it is reloaded when it "
+        "changes",
         default="",
     )
-    client_key: str = _setting(_OPTIONAL_PATH, "the key of client_certificate (PEM)", default="")
+    client_key: str = _setting(_OPTIONAL_PATH, "the private key (PEM) for client_certificate", default="")
     insecure: str = _setting(
         Choice(("off", "on")),
-        "on says that other machines may reach this node although the cluster has no secrets, so the log does not warn of it",
+        "`on` acknowledges that this node of a plain cluster is reachable from other machines, which suppresses the warning "
+        "in the log",
         default="off",
     )
     principal_streams_max: int = _setting(
         Range(1, 1 << 20),
-        "sessions, watches and workers of one principal that are open at this node; a server that follows documents for its "
-        "users has hundreds",
+        "the maximum number of sessions, watches and worker streams that one principal can have open on this node; a server "
+        "that watches documents on behalf of its users may need hundreds",
         default=1024,
     )
     principal_operations_per_second: int = _setting(
         Range(0, 1 << 30),
-        "how many operations of one principal this node takes; about a third of what it could, so that a flood leaves the rest "
-        "to the others; `moot bench flood` finds the number for your machines; 0 is 5,000 in a secure cluster, and no bound in "
-        "a plain one, where names prove nothing",
+        "the per-principal rate limit for operations on this node; set it to about a third of the node's capacity, so that "
+        "one client cannot starve the others; `moot bench flood` measures the value for your machines; 0 means 5,000 in a "
+        "secure cluster, and no limit in a plain one, where principals are not authenticated",
         default=0,
     )
     principal_bytes_per_second: int = _setting(
         Range(0, 1 << 40),
-        "the same for the payloads of its operations; several times this is written, because each replica stores them; 0 is "
-        "16 MiB in a secure cluster",
+        "the per-principal rate limit for payload bytes on this node; the cluster writes a multiple of this, because every "
+        "replica stores the payloads; 0 means 16 MiB in a secure cluster",
         unit="bytes",
         default=0,
     )
     chaos: str = _setting(
         Choice(("off", "network", "pause", "kill")),
-        "for staging clusters: which faults operators may cause on this node with `moot chaos live --context`, each for some "
-        "seconds; network: what it sends to other nodes is late or held back; pause: it may also stand still; kill: its "
-        "process may also crash and start again",
+        "for staging clusters, the faults that operators may inject into this node with `moot chaos live --context`, each for "
+        "a few seconds; `network` delays or withholds its messages to peers, `pause` also allows suspending the process, and "
+        "`kill` also allows crashing and restarting it",
         default="off",
     )
     archive: str = _setting(
         ARCHIVE,
-        "where the cluster keeps an archive of all commands, from which it can be restored; use the same value on all nodes",
+        "the location of the archive, a continuous backup of all commands from which the cluster can be restored; use the "
+        "same value on all nodes",
         default="",
     )
     archive_credentials: str = _setting(
         Choice(("environment", "machine")),
-        "environment takes the keys of the archive from variables such as AWS_ACCESS_KEY_ID; machine asks the cloud that the "
-        "node runs in, at its metadata address",
+        "the source of the archive's credentials: `environment` reads variables such as AWS_ACCESS_KEY_ID, and `machine` "
+        "queries the cloud's instance metadata service",
         default="environment",
     )
     archive_key_file: str = _setting(
         _OPTIONAL_PATH,
-        "a file with the keys that encrypt the archive, the same on all nodes; keep a copy elsewhere, because without them "
-        "nothing can be restored",
+        "a file with the archive's encryption keys, which must be the same on all nodes; keep a copy elsewhere, because the "
+        "archive cannot be restored without them",
         default="",
     )
     archive_every_ms: int = _setting(
         Range(100, 3_600_000),
-        "how often a node with new commands stores an object in the archive; a lost cluster loses what came later, and each "
-        "object is a request that the store may charge for",
+        "how often a node uploads new commands to the archive; this sets the recovery point objective (RPO), because commands "
+        "since the last upload are lost if the whole cluster is lost; the object store may charge for each upload",
         unit="ms",
         default=5_000,
     )
     archive_backlog_bytes: int = _setting(
         Range(1 << 20, 1 << 44),
-        "how much log a node keeps for an archive that does not answer; beyond that the archive gets a gap",
+        "how much log a node retains while the archive is unreachable; beyond this limit, the archive will have a gap",
         unit="bytes",
         default=1 << 30,
     )
     archive_days: int = _setting(
         Range(0, 36_500),
-        "the archive keeps what any moment of so many last days needs, and older objects are deleted; 0 keeps everything",
+        "the retention period for point-in-time recovery; objects that are not needed to restore to a time within this period "
+        "are deleted; 0 keeps everything",
         unit="days",
         default=14,
     )
     cold_after_days: int = _setting(
         Range(0, 36_500),
-        "documents that nobody used for so many days leave the disks for the archive, and come back when they are used; use "
-        "the same value on all nodes; 0 keeps them all on the disks",
+        "documents that have been idle this long are offloaded from disk to the archive, and loaded again on their next use; "
+        "use the same value on all nodes; 0 disables offloading",
         unit="days",
         default=0,
     )
     history_days: int = _setting(
         Range(0, 36_500),
-        "nodes keep the commands of documents at least so long, and delete older ones; nobody can see a document as it was "
-        "before that, unless archive_days is longer; use the same value on all nodes; 0 keeps everything",
+        "the minimum retention period for document history on the nodes; older commands are deleted, so earlier states cannot "
+        "be inspected unless archive_days is longer; use the same value on all nodes; 0 keeps everything",
         unit="days",
         default=0,
     )
     uploads_kept_s: int = _setting(
         Range(10, 7 * 24 * 3600),
-        "an uploaded file of more than 256 KiB is erased after this time unless a document names it; use the same value on all "
-        "nodes",
+        "an uploaded file larger than 256 KiB is deleted after this time unless a document references it; use the same value "
+        "on all nodes",
         unit="s",
         default=3600,
     )
@@ -631,19 +654,19 @@ class NodeConfig:
                 _refuse(item.name, getattr(self, item.name), str(legal), self.origins.get(item.name, ""))
         for label, value in self.labels.items():
             if label not in LABELS:
-                _refuse("labels", label, "labels are " + " | ".join(LABELS), self.origins.get("labels", ""))
+                _refuse("labels", label, "the labels " + " | ".join(LABELS), self.origins.get("labels", ""))
             if value not in _NODE:
                 _refuse("labels", value, f"{label}: {_NODE}", self.origins.get("labels", ""))
         self._check_relations()
 
     def _check_relations(self) -> None:
         if len({self.client_port, self.peer_port, self.gossip_port}) < 3:
-            _refuse("peer_port", self.peer_port, "client_port, peer_port and gossip_port must differ")
+            _refuse("peer_port", self.peer_port, "a port such that client_port, peer_port and gossip_port all differ")
         taken = [self.client_port, self.peer_port, self.gossip_port]
         if self.http_port in taken:
-            _refuse("http_port", self.http_port, "a port of its own, or 0")
+            _refuse("http_port", self.http_port, "a port that no other setting uses, or 0")
         if self.metrics_port and self.metrics_port in (*taken, self.http_port):
-            _refuse("metrics_port", self.metrics_port, "a port of its own, or 0")
+            _refuse("metrics_port", self.metrics_port, "a port that no other setting uses, or 0")
         floor_ms = ELECTION_HEARTBEATS_MIN * self.heartbeat_interval_ms
         if self.election_timeout_ms < floor_ms:
             _refuse(
@@ -656,7 +679,7 @@ class NodeConfig:
             _refuse(
                 "lease_drift_ms",
                 self.lease_drift_ms,
-                f"so much below election_timeout_ms that a lease outlives {LEASE_HEARTBEATS_MIN} heartbeat intervals",
+                f"at least {LEASE_HEARTBEATS_MIN} heartbeat intervals less than election_timeout_ms",
             )
         for address in self.join:
             split_address(address)
@@ -670,17 +693,17 @@ class NodeConfig:
                 _refuse("http_origins", origin, _SHAPES["http_origins"], self.origins.get("http_origins", ""))
         if self.cold_after_days and not self.archive:
             where = self.origins.get("cold_after_days", "")
-            _refuse("cold_after_days", self.cold_after_days, "0 without `archive`, where such documents go", where)
+            _refuse("cold_after_days", self.cold_after_days, "0, unless `archive` is set to store cold documents", where)
         if bool(self.client_certificate) != bool(self.client_key):
             _refuse("client_key", self.client_key, "both client_certificate and client_key, or neither")
         names = [node.node_id for node in self.initial_nodes]
         if len(set(names)) < len(names):
-            _refuse("initial_nodes", ",".join(names), "every node id once")
+            _refuse("initial_nodes", ",".join(names), "a list without duplicate node IDs")
         places = [(n.host, port) for n in self.initial_nodes for port in (n.client_port, n.peer_port, n.gossip_port)]
         if len(set(places)) < len(places):
-            _refuse("initial_nodes", ",".join(map(str, self.initial_nodes)), "every host and port once")
+            _refuse("initial_nodes", ",".join(map(str, self.initial_nodes)), "a list without duplicate host:port pairs")
         if names and self.replication_factor > len(names):
-            _refuse("replication_factor", self.replication_factor, f"at most the {len(names)} initial nodes")
+            _refuse("replication_factor", self.replication_factor, f"at most the number of initial nodes, {len(names)}")
         ports = (self.client_port, self.advertised_peer_port, self.advertised_gossip_port)
         for node in self.initial_nodes:
             if node.node_id == self.node_id and (node.client_port, node.peer_port, node.gossip_port) != ports:
@@ -688,9 +711,10 @@ class NodeConfig:
 
     @property
     def advertised_host(self) -> str:
-        """The host under which other nodes reach this one; a wildcard if no setting says it.
+        """The host at which peers reach this node; a wildcard address if no setting specifies one.
 
-        `host` comes before the node's entry in `initial_nodes`, because that list is not kept up to date after the first start.
+        `host` takes precedence over the node's entry in `initial_nodes`, because that list is not updated after the first
+        start.
         """
         if self.advertise or not is_wildcard(self.host):
             return self.advertise or self.host
@@ -698,24 +722,24 @@ class NodeConfig:
 
     @property
     def plain_client_hosts(self) -> tuple[str, ...]:
-        """Where a node of a plain cluster listens for clients: also where others send them, if that is on loopback."""
+        """The hosts on which a plain node listens for clients, including its advertised host if that is on loopback."""
         told = self.advertised_host.strip("[]")
         is_other = told == "::1" or (told.startswith("127.") and told != self.client_host)
         return (self.client_host, told) if is_other and self.sources()["client_host"] == "default" else (self.client_host,)
 
     @property
     def secure_client_host(self) -> str:
-        """Where a node of a secure cluster listens for clients."""
+        """The host on which a node of a secure cluster listens for clients."""
         return self.host if self.sources()["client_host"] == "default" else self.client_host
 
     @property
     def advertised_peer_port(self) -> int:
-        """The port under which other nodes reach this one for replication."""
+        """The port at which peers reach this node for replication."""
         return self.advertise_peer_port or self.peer_port
 
     @property
     def advertised_gossip_port(self) -> int:
-        """The same for gossip."""
+        """The port at which peers reach this node for gossip."""
         return self.advertise_gossip_port or self.gossip_port
 
     def sources(self) -> dict[str, str]:
@@ -732,7 +756,7 @@ class NodeConfig:
         return "argument"
 
     def to_toml(self) -> str:
-        """The text of a `moot.toml` that loads to this configuration. Defaults are left out."""
+        """Serialize this configuration as a `moot.toml`, omitting default values."""
         lines = []
         for name, source in self.sources().items():
             value = getattr(self, name)
@@ -749,7 +773,7 @@ class NodeConfig:
 
 
 def settings() -> list[Setting]:
-    """Every field with its unit, legal values, default and reason, in declaration order."""
+    """Describe every setting, in declaration order."""
     described = []
     for item in dataclasses.fields(NodeConfig):
         if item.name == "origins":
@@ -763,7 +787,7 @@ def settings() -> list[Setting]:
 
 
 def disclosed(config: NodeConfig) -> dict[str, str]:
-    """All settings as text without secrets: `invitation` may be one itself, the others only name files."""
+    """Return all settings as strings, with `invitation` redacted. It is the only setting that can contain a secret."""
     values = {each.name: getattr(config, each.name) for each in settings()}
     values["invitation"] = "set" if config.invitation else ""
     shown = {name: dict(value) if isinstance(value, Mapping) else value for name, value in values.items()}
@@ -775,7 +799,7 @@ _SHAPES = {
     "http_origins": "list of http[s]://host[:port]",
     "initial_nodes": "list of id=host:client_port:peer_port:gossip_port",
     "join": "list of host:peer_port",
-    "labels": "host and zone, each a node-like name",
+    "labels": "host and zone, each in the format of a node name",
 }
 _LISTS = ("join", "client_names", "http_origins")
 
@@ -783,10 +807,12 @@ _LISTS = ("join", "client_names", "http_origins")
 def load(
     path: Path | None, environment: Mapping[str, str] | None = None, flags: Mapping[str, object] | None = None
 ) -> NodeConfig:
-    """Build a node's configuration: file, then environment, then flags; a later one wins.
+    """Build a node's configuration from a file, the environment and flags, in increasing order of precedence.
 
-    path: a `moot.toml`, or None. environment: usually os.environ. flags: value by name; None for a flag that is not given.
-    Raises ConfigurationInvalid, which names the setting, its value, its source, and what would be legal.
+    path: a `moot.toml`, or None.
+    environment: usually os.environ.
+    flags: the flag values by setting name; None for a flag that was not given.
+    Raises ConfigurationInvalid, which reports the setting, its value, its source and the allowed values.
     """
     values: dict[str, Any] = {}
     origins: dict[str, str] = {}
@@ -795,7 +821,12 @@ def load(
         for name, value in _read(path).items():
             if name not in known:
                 near = difflib.get_close_matches(name, known, n=1)
-                _refuse(name, value, f"no such setting{f'; did you mean {near[0]}?' if near else ''}", f"file {path}")
+                _refuse(
+                    name,
+                    value,
+                    f"none, because there is no such setting{f'; did you mean {near[0]}?' if near else ''}",
+                    f"file {path}",
+                )
             values[name], origins[name] = _found(name, value, path), f"file {path}"
     for name in known:
         variable = ENVIRONMENT_PREFIX + name.upper()
@@ -803,13 +834,13 @@ def load(
             values[name], origins[name] = environment[variable], f"environment {variable}"
     for name, value in (flags or {}).items():
         if name not in known:
-            _refuse(name, value, "no such setting", "flag")
+            _refuse(name, value, "none, because there is no such setting", "flag")
         if value is not None:
             values[name], origins[name] = value, f"flag --{name.replace('_', '-')}"
     for name in ("node_id", "data_dir"):
         if name not in values:
             raise ConfigurationInvalid(
-                f"{name} is not set: put it into moot.toml, {ENVIRONMENT_PREFIX}{name.upper()} or --{name.replace('_', '-')}",
+                f"{name} is required: set it in moot.toml, {ENVIRONMENT_PREFIX}{name.upper()} or --{name.replace('_', '-')}",
                 field=name,
             )
     converted = {name: _convert(name, value, origins[name]) for name, value in values.items()}
@@ -822,11 +853,11 @@ def _read(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise ConfigurationInvalid(f"cannot read {path}: {error.strerror}", field="config", value=path) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise ConfigurationInvalid(f"{path} is not TOML: {error}", field="config", value=path) from error
+        raise ConfigurationInvalid(f"{path} is not valid TOML: {error}", field="config", value=path) from error
 
 
 def _found(name: str, value: Any, file: Path) -> Any:
-    """A path that a file names. If there is nothing there, but there is beside the file, it is that: so both can be moved."""
+    """Resolve a path setting relative to the config file if it exists only there, so that both can be moved together."""
     if NodeConfig.__dataclass_fields__[name].metadata["legal"] in (_PATH, _OPTIONAL_PATH) and isinstance(value, str) and value:
         beside = file.parent / value
         if not Path(value).exists() and beside.exists():
@@ -835,7 +866,7 @@ def _found(name: str, value: Any, file: Path) -> Any:
 
 
 def _convert(name: str, value: Any, source: str) -> Any:
-    """Convert a value from a file, a variable or a flag to the type of its setting. NodeConfig checks it later."""
+    """Convert a value from a file, variable or flag to its setting's type. NodeConfig validates it later."""
     try:
         if name == "initial_nodes":
             parts = value.split(",") if isinstance(value, str) else value
@@ -861,7 +892,7 @@ def _toml(value: str | int) -> str:
 
 def _refuse(name: str, value: object, legal: str, source: str = "") -> NoReturn:
     where = f" (from {source})" if source else ""
-    value = "..." if name == "invitation" else value  # it has a secret
+    value = "..." if name == "invitation" else value  # it contains a secret
     raise ConfigurationInvalid(
-        f"{name} = {value!r}{where} is not legal: {legal}", field=name, value=value, legal=legal, source=source
+        f"{name} = {value!r}{where} is not valid; allowed values: {legal}", field=name, value=value, legal=legal, source=source
     )

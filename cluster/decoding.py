@@ -1,4 +1,4 @@
-"""What decoders of msgspec raise."""
+"""The exceptions that msgspec decoders raise on malformed input."""
 
 from __future__ import annotations
 
@@ -7,4 +7,4 @@ from typing import Final
 import msgspec
 
 UNDECODABLE: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-"""For bytes that somebody else has made. Text that is not UTF-8, and deep nesting, have errors of their own."""
+"""Catch these when decoding untrusted bytes. Invalid UTF-8 and deep nesting do not raise DecodeError."""

@@ -1,4 +1,4 @@
-"""Replaces small files durably: after a crash, a file has its old content or the new one."""
+"""Atomic, durable replacement of small files: after a crash, a file has either its old or its new content."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def replace_file(path: Path, data: bytes) -> None:
-    """Only the owner may read and write the file. Raises OSError."""
+    """Atomically replace a file with one that only its owner can read and write. Raises OSError."""
     draft = path.with_name(f"{path.name}.draft")
     draft.unlink(missing_ok=True)
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -20,7 +20,7 @@ def replace_file(path: Path, data: bytes) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Make durable which files a directory has. Raises OSError."""
+    """Fsync a directory, so that its entries are durable. Raises OSError."""
     directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(directory)

@@ -1,6 +1,6 @@
-"""Shared empty containers. They save memory in objects that a node has thousands of, because most of them hold nothing.
+"""Shared empty containers, which save memory in objects that are numerous and whose containers are usually empty.
 
-A field begins as one of these. Code that adds to it first gives the object a container of its own:
+A field is initialized to one of these, and code must replace it with a new container before adding to it:
 
     if not self.waiting:
         self.waiting = []
@@ -8,7 +8,7 @@ A field begins as one of these. Code that adds to it first gives the object a co
 
 Reading, removing and clearing work as with any other container.
 
-Invariant: they stay empty. Code that forgets to make its own container gets a TypeError and changes nothing.
+Invariant: the shared containers stay empty. An attempt to add to one raises TypeError.
 """
 
 from __future__ import annotations
@@ -17,19 +17,23 @@ from typing import Any, Final, NoReturn
 
 
 class _NoItems(list[Any]):
+    """An empty list that rejects insertions, so that it can be shared."""
+
     __slots__ = ()
 
     def _refuse(self, *_: object) -> NoReturn:
-        raise TypeError("this empty list is shared: make a new list first")
+        raise TypeError("this empty list is shared: create a new list before adding to it")
 
     append = extend = insert = __setitem__ = __iadd__ = __imul__ = _refuse
 
 
 class _NoEntries(dict[Any, Any]):
+    """An empty dictionary that rejects insertions, so that it can be shared."""
+
     __slots__ = ()
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise TypeError("this empty dictionary is shared: make a new dictionary first")
+        raise TypeError("this empty dictionary is shared: create a new dictionary before adding to it")
 
     update = setdefault = __setitem__ = __ior__ = _refuse
 

@@ -1,16 +1,15 @@
-"""Every error that Moot raises on purpose.
+"""The errors that Moot raises deliberately.
 
-The branch that an error belongs to says what the caller can do:
+An error's base class determines how the caller should handle it:
 
-    RetryableError    Nothing is wrong with the request. Send the same request again.
-    RejectedError     The request is wrong. Nothing changed. Change the request.
-    AnsweredError     The command was logged and ran, but its handler ended with an error. Its changes were rolled back.
-    OutcomeUnknown    The command may have been applied. Find out before you repeat it.
-    OperatorError     A node has a problem that a person must solve.
+    RetryableError    The failure is transient. Retry the same request.
+    RejectedError     The request was rejected and had no effect. Correct it before retrying.
+    AnsweredError     The command was logged and executed, but its handler failed. Its changes were rolled back.
+    OutcomeUnknown    The command may have been applied. Check before you repeat it.
+    OperatorError     A node has a problem that requires an operator.
 
-Each class describes its error: first one sentence, which is also the default message, then the details that it carries
-(`name: meaning`). docs/errors.md shows all of it as a table, with gRPC status codes and next steps; it is printed by
-`python -m cluster.cli.errors_page`.
+The first line of each class docstring is the error's default message. The remaining lines describe its details, one per line
+(`name: meaning`). `python -m cluster.cli.errors_page` generates docs/errors.md from these docstrings.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from cluster.rewording import reworded
 
 
 class Applied(enum.Enum):
-    """Whether the request that failed changed any state."""
+    """Whether a failed request changed any state."""
 
     NO = "no"
     YES = "yes"
@@ -32,7 +31,7 @@ class Applied(enum.Enum):
 
 
 def shortened(text: str, characters_max: int = 8192) -> str:
-    """The text of a failure within a size limit. Its beginning and its end say most, so the middle is left out."""
+    """Truncate text to a size limit by removing the middle, since the start and end of an error are the most informative."""
     if len(text) <= characters_max:
         return text
     gap = f" [... of {len(text):,} characters ...] "
@@ -41,19 +40,20 @@ def shortened(text: str, characters_max: int = 8192) -> str:
 
 
 class ClusterError(Exception):
-    """Base of all errors; not raised itself.
+    """The base class of all Moot errors, which is not raised directly.
 
-    reason: the stable name of the error in the protocol (ErrorInfo.reason), made from the class name.
+    reason: the error's stable name in the protocol (ErrorInfo.reason), derived from the class name.
     retryable: whether the same request can succeed later.
-    applied: whether state was changed.
-    retry_after_ms: how long to wait before the request is sent again; 0 when it is not known.
-    details: further facts, text by name. They travel as ErrorInfo metadata.
+    applied: whether the request changed any state.
+    retry_after_ms: how long to wait before retrying; 0 if unknown.
+    details: additional information as string key-value pairs, sent as ErrorInfo metadata.
     """
 
     reason: ClassVar[str] = "INTERNAL"
     retryable: ClassVar[bool] = False
     applied: Applied = Applied.NO
-    _moot_text_of: ClassVar[Callable[[object], str]] = str  # the sandbox replaces it for errors that documents can make
+    # the sandbox overrides this for errors that document code can create
+    _moot_text_of: ClassVar[Callable[[object], str]] = str
 
     def __init__(self, message: str = "", *, retry_after_ms: int = 0, **details: object) -> None:
         super().__init__(message or (type(self).__doc__ or self.reason).partition("\n")[0])
@@ -68,37 +68,38 @@ class ClusterError(Exception):
             cls.reason = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", cls.__name__).upper()
 
 
-# -- send the same request again -------------------------------------------------------------------------------------
+# -- retryable errors ------------------------------------------------------------------------------------------------
 
 
 class RetryableError(ClusterError):
-    """Nothing is wrong with the request; the same request may succeed later."""
+    """The request failed for a transient reason and may succeed if retried."""
 
     retryable = True
 
 
 class NotLeader(RetryableError):
-    """This replica does not lead the shard.
+    """This replica is not the leader of the shard.
 
-    shard: the shard's number.
-    leader: the node that probably leads the shard; empty when it is not known.
-    leader_gateway_address: where clients reach that node.
+    shard: the shard ID.
+    leader: the node believed to be the leader; empty if unknown.
+    leader_gateway_address: that node's client address.
     """
 
 
 class StaleRoute(RetryableError):
-    """The sender's shard map is older than this node's.
+    """The request was routed with a shard map that is older than this node's.
 
-    shard_map_version: the version of this node's map.
-    leader: the node that probably leads the shard.
-    split: a split that the sender's map may lack, as shard:at:child:end.
+    shard_map_version: the version of this node's shard map.
+    leader: the node believed to be the shard's leader.
+    split: a split that may be missing from the sender's map, as shard:at:child:end.
     """
 
 
 class Unavailable(RetryableError):
-    """No leader is known or reachable at the moment. `applied` is unknown if the request was already on its way.
+    """The shard's leader is currently unknown or unreachable.
 
-    deadline: `exceeded` when the caller's time was up first; the gRPC status is DEADLINE_EXCEEDED then.
+    If the request was already in flight, `applied` is unknown.
+    deadline: `exceeded` if the caller's deadline expired, in which case the gRPC status is DEADLINE_EXCEEDED.
     """
 
     def __init__(self, message: str = "", *, applied: Applied = Applied.NO, retry_after_ms: int = 0, **details: object) -> None:
@@ -107,131 +108,134 @@ class Unavailable(RetryableError):
 
 
 class LeaderOutOfReach(Unavailable):
-    """This gateway does not reach the leader of the document's shard, and others do or may: nothing changed here.
+    """This gateway cannot reach the leader of the document's shard, but another gateway may; nothing was changed.
 
-    gateways: addresses of gateways to try instead, the best first, separated by commas.
-    nodes: the node ids of these gateways, in the same order.
-    leader: the node that leads the shard; empty when it is not known.
+    gateways: the comma-separated addresses of the gateways to try instead, in order of preference.
+    nodes: the node IDs of those gateways, in the same order.
+    leader: the shard's leader; empty if unknown.
     """
 
 
 class Overloaded(RetryableError):
-    """A named bound was reached; nothing was queued.
+    """A capacity or rate limit was reached, so the request was not queued.
 
-    bound: the name of the bound.
-    limit: its value. Without `bound`, its name.
+    bound: the name of the limit.
+    limit: the value of the limit, or its name if `bound` is absent.
     """
 
 
 class StorageFull(RetryableError):
-    """The disk's high-water mark was reached; nothing was queued. Reads go on, and writes when somebody has made room."""
+    """The node is low on disk space and rejects writes until space is freed; reads are still served."""
 
 
 class Transferring(RetryableError):
-    """The shard's leadership is being handed over; nothing was queued.
+    """A leadership transfer is in progress on the shard, so the request was not queued.
 
-    successor: the replica that is to lead next.
+    successor: the replica that is taking over as leader.
     """
 
 
 class ChangePending(RetryableError):
-    """Another change of the shard's replicas, or its leader's first entry, is not committed yet; one comes at a time."""
+    """The shard's membership cannot change until the previous change, or the new leader's first entry, is committed."""
 
 
 class LearnerBehind(RetryableError):
-    """A replica that should become a voter lacks too much of the log; it would hold up commits until it has caught up."""
+    """The learner is too far behind to be promoted to voter; it would delay commits until it caught up."""
 
 
 class StaleConfiguration(RetryableError):
-    """The shard's configuration is not the one that the caller saw. Read it again, then decide.
+    """The shard's Raft configuration has changed since the caller read it; read it again before retrying.
 
-    index: the log index of the newest configuration, or, in a recovery, the last index of the survivor's log.
+    index: the log index of the latest configuration or, during a recovery, the last index of the surviving replica's log.
     """
 
 
 class StaleRegistry(RetryableError):
-    """The cluster's nodes are not those that the caller saw. Read them again, then decide.
+    """The cluster's membership has changed since the caller read it; read it again before retrying.
 
-    members_epoch: the version of the newest list of nodes.
+    members_epoch: the version of the current node list.
     """
 
 
 class SequenceGap(RetryableError):
-    """The session skipped a sequence at this document. Send its commands again, in order, from the expected one.
+    """The session skipped a sequence number for this document; resend its commands in order, from the expected one.
 
-    expected: the next sequence of the session at this document.
+    expected: the next sequence number that the document expects from the session.
     """
 
 
 class TokenExpired(RetryableError):
-    """The token of this stream has expired. Open the stream again with a new one; nothing is lost."""
+    """The stream's token has expired; reopen the stream with a new token to resume without loss."""
 
 
 class CodeMissing(RetryableError):
     """This node has not fetched or compiled the document's code yet."""
 
 
-# -- change the request ----------------------------------------------------------------------------------------------
+# -- rejected requests -----------------------------------------------------------------------------------------------
 
 
 class RejectedError(ClusterError):
-    """The request is wrong and changed nothing; sending it again will not help."""
+    """The request was rejected and had no effect; retrying it unchanged will not help."""
 
 
 class InvalidName(RejectedError):
-    """A space, key, channel, node or principal is not a legal name."""
+    """The name of a space, key, channel, node or principal is not valid."""
 
 
 class InvalidRequest(RejectedError):
-    """The request contradicts itself or lacks a field.
+    """The request is inconsistent or is missing a required field.
 
-    sequence, acked_through: the two numbers of the session that contradict each other.
-    ahead_ms: how far the client's clock is ahead, where the name of its session lies in the future.
+    sequence, acked_through: the session's sequence number and acknowledged sequence number, if they conflict.
+    ahead_ms: how far ahead the client's clock is, if the timestamp in its session ID is in the future.
     """
 
 
 class InvalidPayload(RejectedError):
-    """The payload is not JSON as Moot takes it, or not of the channel's schema.
+    """The payload is not valid JSON or does not match the channel's schema.
 
-    field: the parameter whose value does not fit.
-    parameters: `other` when the channel has other parameters than were given.
+    field: the parameter whose value is invalid.
+    parameters: `other` if the parameter names in the payload differ from those that the channel declares.
     """
 
 
 class InvalidArguments(RejectedError):
-    """The arguments of a read or watch name no view, or do not fit the view's parameters.
+    """The arguments of a read or watch refer to an unknown view or do not match the view's parameters.
 
-    view: the view or table that was named.
-    argument: the parameter that does not fit.
+    view: the view or table that the arguments refer to.
+    argument: the parameter whose value is invalid.
     """
 
 
 class InvalidPatch(RejectedError):
-    """The patch does not fit the document's state or class. The message names the operation and never shows what is there."""
+    """The patch cannot be applied to the document's state or does not match its class.
+
+    The message identifies the failed operation, but never reveals the document's contents.
+    """
 
 
 class TooLarge(RejectedError):
-    """A named size bound was exceeded.
+    """A size limit was exceeded.
 
-    limit: the bound.
+    limit: the limit that was exceeded.
     """
 
 
 class UnknownSpace(RejectedError):
-    """No such space is deployed.
+    """No space with this name is deployed.
 
-    space: its name.
+    space: the name of the space.
     """
 
 
 class UnknownChannel(RejectedError):
-    """The space's code has no such handler."""
+    """The space's code has no handler for this channel."""
 
 
 class UnknownRoute(RejectedError):
-    """The document has no handler for HTTP requests of this method and path.
+    """The document has no HTTP handler for this method and path.
 
-    allow: the methods that the path has handlers for, separated by commas.
+    allow: the comma-separated methods that the path supports.
     """
 
 
@@ -244,282 +248,291 @@ class UnknownNode(RejectedError):
 
 
 class UnknownDocument(RejectedError):
-    """The document was never created. In a secure cluster strangers are told so of each document that does not admit them."""
+    """The document does not exist.
+
+    In a secure cluster, unauthorized clients also receive this error for an existing document that denies them access.
+    """
 
 
 class UnknownBlob(RejectedError):
-    """The part of the document that the caller may see shows no blob of this hash. The document may have one elsewhere."""
+    """No blob with this hash appears in the caller's view, although it may exist elsewhere in the document."""
 
 
 class UploadLost(RejectedError):
-    """The upload is over: the leader of its document has changed, it paused, or its hour has passed. Upload the file again."""
+    """The upload was interrupted by a leader change, was idle for too long, or expired after an hour; upload the file again."""
 
 
 class FileGone(RejectedError):
-    """Neither a node nor the archive has this file: it was erased when no document named it any more, or a disaster lost it."""
+    """The file is not on any node or in the archive: it was garbage-collected as unreferenced, or lost in a disaster."""
 
 
 class DocumentDeleted(RejectedError):
-    """The document was deleted; create makes a new one in a later epoch."""
+    """The document was deleted; creating it again starts a new epoch."""
 
 
 class DocumentExists(RejectedError):
-    """A document with this key exists already."""
+    """A document with this key already exists."""
 
 
 class DocumentFrozen(RejectedError):
-    """The document waits for an operator's repair; reads go on.
+    """The document is frozen and rejects commands until an operator repairs it; reads are still served.
 
-    why: why it was frozen.
+    why: the reason why it was frozen.
     """
 
 
 class PermissionDenied(RejectedError):
-    """The document's gate says no.
+    """The document's access policy denied the request.
 
-    by: what said no, if not the gate: `allow`, the message's policy; `delete`, the handler; `listing`, for keys of a space.
-    error_id: finds the traceback among the errors of the space, if the gate or policy failed.
-    consumed: `yes` when the command was logged, so that its sequence is used up.
-    role: the missing role, if a secure cluster refuses a call of AdminService.
-    names: the names to which a gateway answers, if it refuses an HTTP request to another one.
-    spaces: those that the caller's token is for, if it is not for the one that was asked for.
+    by: the check that failed, if not the gate: `allow` (message policy), `delete` (delete handler) or `listing` (key listing).
+    error_id: the ID of the traceback in the space's error log, if the gate or policy raised an exception.
+    consumed: `yes` if the command was logged, which consumes its sequence number.
+    role: the role that the caller needs, if a secure cluster rejected an AdminService call.
+    names: the host names that the gateway serves, if it rejected an HTTP request for another host.
+    spaces: the spaces that the caller's token is valid for, if they do not include the requested space.
     """
 
 
 class Unauthenticated(RejectedError):
-    """No acceptable principal was given.
+    """The request has no valid credentials.
 
-    cause: what is wrong with the token in a secure cluster, for example `missing`, `expired`, `signature`, `other_cluster`.
-    listens: `loopback` if a plain cluster believes names of callers on its own machine only, and this one is elsewhere.
+    cause: why a secure cluster rejected the token, for example `missing`, `expired`, `signature` or `other_cluster`.
+    listens: `loopback` if a plain cluster, which accepts only local clients, rejected a remote one.
     """
 
 
 PASSING: Final = frozenset(("authority", "issuer", "key", "not_yet_valid", "too_many_failures"))
-"""Causes for which a gateway may refuse a good token: it has just started and does not know the newest authority, or the newest
-key of an issuer, its clock is behind, or somebody else sends forged tokens from this address.
+"""The transient causes of `Unauthenticated`, for which a gateway may reject a valid token.
+
+The gateway has just started and does not know the latest authority or issuer key, its clock is behind, or another client is
+sending forged tokens from the same address.
 """
 PASSING_WITH_SOURCE: Final = PASSING | {"expired", "revoked_lately"}
-"""Causes that pass if the client asks for a token before each attempt, as pages do: its source may have given an old one,
-or one that was made so soon after others were revoked that it may be one of them.
+"""The causes that are transient for a client that fetches a token before each attempt, as browser pages do.
+
+Its token source may have returned a stale token, or one issued so soon after a revocation that it counts as revoked.
 """
 
 
 class AskClosed(RejectedError):
-    """No ask of this id waits for an answer of this principal: it was answered, its time is up, or it never existed."""
+    """No open ask with this ID is addressed to this principal: it was already answered, has expired, or never existed."""
 
 
 class BalanceExhausted(RejectedError):
-    """The space has used up its balance: it takes no writes until more is paid. Reads go on.
+    """The space has exhausted its prepaid quota and rejects writes until it is topped up; reads are still served.
 
-    space: its name.
+    space: the name of the space.
     """
 
 
 class NotArmed(RejectedError):
-    """The document does not wait for the alarm, ask or link that the leader found due where the command ran: nothing changed.
+    """The command had no effect, because the document is no longer waiting for the alarm, ask or link that triggered it.
 
-    Clients never receive this error: it answers commands that leaders write themselves.
+    Clients never receive this error: it applies only to commands that a leader generates.
     """
 
 
 class ConnectionUnchanged(RejectedError):
-    """The document already knows that this connection came, or went: the command changed nothing.
+    """The command had no effect, because the document has already recorded this connect or disconnect event.
 
-    Clients never receive this error: it answers commands that leaders write themselves.
+    Clients never receive this error: it applies only to commands that a leader generates.
     """
 
 
 class KeyReused(RejectedError):
-    """The sequence or idempotency key was used before with a different payload.
+    """The sequence number or idempotency key was already used with a different payload.
 
-    expected: the next sequence of the session at this document.
+    expected: the next sequence number that the document expects from the session.
     """
 
 
 class PositionRewound(RejectedError):
-    """The position belongs to another epoch of the document.
+    """The position belongs to a different epoch of the document.
 
-    current: the document's position now.
+    current: the document's current position.
     """
 
 
 class PositionMoved(RejectedError):
-    """The document is not at the position that the caller expects.
+    """The document is not at the position that the caller expected.
 
-    current: the document's position now.
+    current: the document's current position.
     """
 
 
 class HistoryTrimmed(RejectedError):
-    """The position is older than the earliest that is retained.
+    """The position is older than the document's retained history.
 
-    epoch: the epoch that was asked for.
-    earliest: the earliest index that is retained.
+    epoch: the requested epoch.
+    earliest: the earliest retained index.
     """
 
 
 class NoReplica(RejectedError):
-    """The asked node holds no replica of the shard.
+    """The queried node has no replica of the shard.
 
-    holders: the nodes that hold one, as far as the asked node knows.
+    holders: the nodes that have a replica, according to the queried node.
     """
 
 
 class InvalidMove(RejectedError):
-    """The shard's replicas are not where the move says. The message tells where they are, and what can be done.
+    """The requested move does not match the current placement of the shard's replicas.
 
-    learner: the node of a replica that another move has begun to add.
+    The message lists the current placement and the available options.
+    learner: the node on which another move has started to add a replica.
     """
 
 
 class InvalidSplit(RejectedError):
-    """The shard cannot be split there.
+    """The shard cannot be split at this key hash.
 
-    at: the key hash at which the shard is being split already.
-    child: the number of the new shard of that split.
+    at: the key hash of a split that is already in progress.
+    child: the ID of the shard that this split creates.
     """
 
 
 class NodeDown(RejectedError):
-    """The node looks dead to the one that was asked, so nothing was moved to it; `force` begins nevertheless."""
+    """The target node appears to be down, so no replica was moved to it; use `force` to start the move anyway."""
 
 
 class NodeHolds(RejectedError):
-    """The node cannot be removed, because it still holds replicas.
+    """The node cannot be removed, because it still hosts replicas.
 
-    shards: how many shards it holds replicas of.
+    shards: the number of shards that have a replica on the node.
     """
 
 
 class UnderMaintenance(RejectedError):
-    """Another node is under maintenance, and only one node at a time can be.
+    """Another node is under maintenance, and only one node can be under maintenance at a time.
 
-    node: that node.
-    until_ms: when its maintenance ends at the latest, in Unix milliseconds.
+    node: the node that is under maintenance.
+    until_ms: when its maintenance expires, in Unix milliseconds.
     """
 
 
 class NodeAlive(RejectedError):
-    """A node that was said to be lost for good answers, or another node hears it. Its replicas are not given up.
+    """A node that was declared permanently lost is still reachable, directly or from a peer, so its replicas are kept.
 
-    node: the node that is alive.
+    node: the node that is still alive.
     """
 
 
 class QuorumStands(RejectedError):
-    """A majority of the shard's voters is there: nothing is to be recovered, and a recovery would only lose entries.
+    """The shard still has a quorum, so recovery is unnecessary and could only lose log entries.
 
-    shard: the shard's number.
+    shard: the shard ID.
     """
 
 
 class NotHalted(RejectedError):
-    """No replica that answers has halted at this command."""
+    """No reachable replica has halted at this command."""
 
 
 class CommandApplied(RejectedError):
-    """Another replica has applied the command or is about to, so its outcome stands and it is not isolated."""
+    """The command cannot be isolated (skipped), because another replica has applied it or is about to."""
 
 
 class IsolationUnsafe(RejectedError):
-    """A replica may have applied and acknowledged the command, so isolating it may lose acknowledged commands.
+    """Isolating (skipping) the command could lose acknowledged writes, because a replica may already have applied it.
 
-    nodes: the nodes of these replicas.
+    nodes: the nodes whose replicas may have applied it.
     """
 
 
 class LossIncomplete(RejectedError):
-    """Some nodes do not answer and were not named as lost. With them the shard may have its quorum, or a newer replica.
+    """Some nodes are unreachable but were not declared lost; they may restore the quorum or have a more recent replica.
 
-    shard: the shard's number.
-    missing: these nodes.
+    shard: the shard ID.
+    missing: the unreachable nodes.
     """
 
 
 class NothingSurvives(RejectedError):
-    """Some shards have no replica left that answers and can go on.
+    """Some shards have no reachable, usable replica to recover from.
 
-    shards: their numbers.
+    shards: the IDs of those shards.
     """
 
 
 class ForeignArchive(RejectedError):
-    """A recovery was given an archive that holds another history than the survivors, or may do so.
+    """The archive given for the recovery conflicts with the surviving replicas, or cannot be verified against them.
 
-    node: a survivor that contradicts the archive; empty if none does, and none can confirm it.
+    node: a surviving node that conflicts with the archive; empty if no survivor can either confirm or contradict it.
     """
 
 
 class InvalidSetting(RejectedError):
-    """A space has no such setting, or not with this value.
+    """The space setting does not exist, or its value is not valid.
 
-    setting: its name.
-    value: the value.
-    legal: what would be legal.
+    setting: the name of the setting.
+    value: the rejected value.
+    legal: the allowed values.
     """
 
 
 class InvalidBundle(RejectedError):
-    """The code may not be deployed. The message has code, file, line, reason and replacement of each finding.
+    """The code failed validation and cannot be deployed.
 
-    findings: how many findings there are.
-    first: the code of the first finding.
-    classes: the document classes, if there are several and none was named.
-    code_hash: the hash that the bundle should have, where the bytes are not those of that hash.
+    For each finding, the message gives the diagnostic code, file, line, reason and suggested replacement.
+    findings: the number of findings.
+    first: the diagnostic code of the first finding.
+    classes: the document classes in the bundle, if there are several and none was selected.
+    code_hash: the expected hash of the bundle, if its content does not match that hash.
     """
 
 
-# -- the command ran and was rolled back -----------------------------------------------------------------------------
+# -- commands that were executed and rolled back ---------------------------------------------------------------------
 
 
 class AnsweredError(ClusterError):
-    """The command was logged, ran, and was rolled back. Its sequence is consumed; the same answer comes for a repeat.
+    """The command was logged and executed, but its changes were rolled back.
 
-    code: how the handler ended. Only leaders are told, who bring what documents send to each other.
+    Its sequence number is consumed, and a retry returns the same error.
+    code: the handler's outcome code. It is reported only to leaders that deliver messages between documents.
     """
 
 
 class HandlerRefused(AnsweredError):
-    """The document's code refused on purpose.
+    """The handler refused the command with an application error.
 
-    name: the class of the refusal.
-    arguments: what it carries, a JSON array in the order of the parameters of the class.
-    names: those of these parameters, a JSON array. Single gRPC calls leave out either if it is too long for a status.
+    name: the name of the refusal class.
+    arguments: the refusal's arguments, as a JSON array in the order of the class's parameters.
+    names: the parameter names, as a JSON array. Unary calls omit `arguments` or `names` if it is too long for a gRPC status.
     """
 
 
 class HandlerFailed(AnsweredError):
-    """A bug in the document's code.
+    """The document's code raised an unexpected exception.
 
-    error_id: finds the traceback among the errors of the space.
-    kept: there if a flow has kept the answer that failed. It goes on with it later.
+    error_id: the ID of the traceback in the space's error log.
+    kept: present if a flow failed while processing an answer. The flow has stored the answer and will retry with it later.
     """
 
 
 class BudgetExceeded(AnsweredError):
-    """The handler used up its budget of steps, call depth or sizes, or the node has interrupted it.
+    """The handler exceeded its limit on steps, call depth or data size, or was interrupted by the node.
 
-    limit: which of them; `time`, `memory`, `recursion` or `crash` after an interruption.
-    where: the file and line at which it was interrupted, if that is known.
-    error_id: of an interrupted read; `moot space errors` shows its line.
-    kept: as in HandlerFailed.
+    limit: the limit that was exceeded; `time`, `memory`, `recursion` or `crash` if the handler was interrupted.
+    where: the file and line at which the handler was interrupted, if known.
+    error_id: the ID of an interrupted read, whose source line `moot space errors` shows.
+    kept: present if a flow has stored the answer that it was processing, as in HandlerFailed.
     """
 
     ABORTS: ClassVar[frozenset[str]] = frozenset(("time", "memory", "recursion", "crash"))
-    """The limits that only an abort reports. An aborted command has not run, so an ask that it answers stays open."""
+    """The limits that only an abort reports. An aborted command has no effect, so an ask that it answers stays open."""
     WAYS_OUT: ClassVar[dict[str, str]] = {
-        "steps": "leave some of the work to an alarm",
-        "state": "keep a part of it in documents of their own",
-        "answer": "answer less, and show the rest in a view",
-        "read": "get single rows, or keep a part of the field in documents of their own",
-        "events": "emit one event with a list",
+        "steps": "defer some of the work to an alarm",
+        "state": "move part of the state into separate documents",
+        "answer": "return a smaller result, and expose the rest in a view",
+        "read": "read individual rows, or move part of the field into separate documents",
+        "events": "emit a single event that contains a list",
     }
 
     @classmethod
     def of(cls, limit: str, where: str = "") -> BudgetExceeded:
-        """The error for a limit, with what the author can do about it."""
+        """Build the error for a limit, with advice for the document's author."""
         if limit == "crash":
-            error = cls(f"the handler ended the node's process{f' at {where}' if where else ''}, and was aborted", limit=limit)
+            error = cls(f"the handler crashed the node's process{f' at {where}' if where else ''} and was aborted", limit=limit)
             error.details |= {"where": where} if where else {}
             return error
         if where:
@@ -529,28 +542,28 @@ class BudgetExceeded(AnsweredError):
 
 
 class Poisoned(AnsweredError):
-    """An operator isolated the command, and its document is frozen."""
+    """An operator isolated the command so that all replicas skip it, and its document is frozen."""
 
 
-# -- find out what happened ------------------------------------------------------------------------------------------
+# -- unknown outcomes ------------------------------------------------------------------------------------------------
 
 
 class OutcomeUnknown(ClusterError):
-    """The command may have been applied. Read to find out, or repeat it under the same session and sequence.
+    """The command may have been applied; read the document to check, or retry with the same session and sequence number.
 
-    expected: the next sequence of the session at this document, where the session's answers are no longer kept.
-    key: `forgotten` when the idempotency key was used before and its answer is no longer kept: do not repeat it.
-    deadline: `exceeded` when the caller's time was up first; the gRPC status is DEADLINE_EXCEEDED then.
+    expected: the next sequence number that the document expects, if it no longer stores the session's earlier results.
+    key: `forgotten` if the idempotency key was used before but its result is no longer stored. Do not retry in that case.
+    deadline: `exceeded` if the caller's deadline expired, in which case the gRPC status is DEADLINE_EXCEEDED.
     """
 
     applied = Applied.UNKNOWN
 
 
-# -- a person must look at a node ------------------------------------------------------------------------------------
+# -- errors that require an operator ---------------------------------------------------------------------------------
 
 
 class OperatorError(ClusterError):
-    """Somebody must look at the node; what is on its disk is left as it was found."""
+    """The node requires operator intervention; its data on disk is left untouched."""
 
 
 class StorageError(OperatorError):
@@ -558,103 +571,106 @@ class StorageError(OperatorError):
 
 
 class StorageDamaged(StorageError):
-    """What was read is not what was written: checksum mismatch, gap or corrupt file.
+    """Stored data is corrupt: a checksum does not match, the log has a gap, or a file is invalid.
 
-    path, file, offset: where the damage is.
-    shard, family, key: what was read.
-    engine: what the storage engine says.
+    path, file, offset: the location of the corruption.
+    shard, family, key: the shard, column family and key that were being read.
+    engine: the storage engine's error message.
     """
 
 
 class FormatTooNew(StorageError):
-    """The data directory was written by a newer release; nothing was touched.
+    """The data directory was written by a newer release and has not been modified.
 
-    found: the format of the directory.
-    supported: the newest format that this release reads.
+    found: the format version of the directory.
+    supported: the newest format version that this release can read.
     """
 
 
 class DirectoryInUse(StorageError):
-    """Another process has the data directory open; nothing was touched.
+    """The data directory is in use by another process and has not been modified.
 
-    path: the directory.
+    path: the data directory.
     """
 
 
 class SyncFailed(StorageError):
-    """fsync failed. What is durable is unknown, so the node stops and never retries (ATC'20, fsync failures)."""
+    """An fsync call failed, so the node cannot determine which writes are durable and stops without retrying.
+
+    See "Can Applications Recover from fsync Failures?" (USENIX ATC 2020).
+    """
 
 
 class LogLost(OperatorError):
-    """This replica's log is shorter than what it acknowledged; it may not vote under this replica id again."""
+    """The replica has lost log entries that it had acknowledged, so it must never vote under this replica ID again."""
 
 
 class IdentityFenced(OperatorError):
-    """Another data directory belongs to this node's name in the cluster; this one is a new node and needs a new name.
+    """The node's name is registered with a different data directory; start it as a new node under a new name.
 
-    node: the name.
+    node: the name of the node.
     """
 
 
 class NodeRemoved(OperatorError):
-    """The node was removed from the cluster for good, or was stolen: neither its name nor its data directory is taken again.
+    """The node was permanently removed or reported as compromised, so its name and data directory cannot be reused.
 
-    node: its name.
+    node: the name of the node.
     """
 
 
 class InvitationInvalid(OperatorError):
-    """The invitation to join the cluster was used, has expired, or was never made; or the node came with replaced secrets."""
+    """The invitation (join token) is unknown, expired or already used, or the joining node presented outdated secrets."""
 
 
 class ClockSkewed(OperatorError):
-    """The node's clock is too far from that of the cluster it wants to join.
+    """The node cannot join, because its clock differs too much from the cluster's.
 
-    skew_ms: how far it is ahead; negative when it is behind.
+    skew_ms: how far ahead the node's clock is; negative if it is behind.
     """
 
 
 class ReleaseMismatch(OperatorError):
-    """The node's release and that of the cluster it wants to join speak no protocol in common.
+    """The node cannot join, because its release and the cluster's have no protocol version in common.
 
-    release: the release of the cluster's node that was asked.
+    release: the release of the cluster node that was contacted.
     """
 
 
 class ApplyHalted(OperatorError):
-    """This shard's apply stopped on this node: a fault that is not an answer of a handler.
+    """The replica stopped applying the shard's log because of a fault other than an ordinary handler error.
 
-    suspect: the offset in its entry of the command that caused it.
+    suspect: the offset, within its log entry, of the command that caused the fault.
     """
 
 
 class WrongCluster(OperatorError):
-    """The peer or the data directory belongs to another cluster.
+    """The peer or the data directory belongs to a different cluster.
 
-    found: the id of that cluster, or the node that the directory belongs to.
+    found: the ID of that cluster, or the node that the directory belongs to.
     """
 
 
 class ArchiveDamaged(OperatorError):
-    """An object in the archive is missing, damaged, or of another cluster; nothing of it was used.
+    """An object in the archive is missing, corrupt or from a different cluster, and was not used.
 
-    object: its name below the folder of the cluster.
+    object: the object's name, relative to the cluster's prefix in the archive.
     """
 
 
 class ConfigurationInvalid(OperatorError):
-    """A setting is out of its range.
+    """A configuration setting has an invalid value.
 
-    field: the setting.
-    value: its value.
-    legal: what would be legal.
-    source: where the value came from.
+    field: the name of the setting.
+    value: the rejected value.
+    legal: the allowed values.
+    source: the file, environment variable or flag that set the value.
     """
 
 
 class UnsupportedPython(ConfigurationInvalid):
     """This Python interpreter can run clients, but not nodes or documents.
 
-    running: its implementation and version.
-    supported: the interpreters that can.
+    running: the implementation and version of this interpreter.
+    supported: the interpreters that can run nodes and documents.
     """

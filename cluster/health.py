@@ -1,7 +1,7 @@
-"""Health check of a container: `python -m cluster.health [HOST:PORT] [PATH]` asks one node whether it serves its clients.
+"""The container health check: `python -m cluster.health [HOST:PORT] [PATH]` probes whether a node is serving clients.
 
-The port is that of `MOOT_CLIENT_PORT` on this machine if none is given. The exit code is 0 for yes and 1 for no. It imports
-nothing else of Moot: loading the command `moot` takes longer than such a check should.
+The default address is `MOOT_CLIENT_PORT` on localhost. The exit code is 0 if the node is healthy and 1 otherwise. This module
+imports nothing else from Moot, because loading the `moot` command is too slow for a health check.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ READY = "/-/ready"
 
 
 def check(address: str, path: str = READY) -> str:
-    """Why the node at `host:port` does not serve; empty if it does."""
+    """Probe the node at `host:port`. Returns an error message, or an empty string if the node is serving."""
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    unverified.check_hostname = False  # nothing secret is sent, and who can answer here can end the node too
+    unverified.check_hostname = False  # no secret is sent, and a process that can spoof this port can also kill the node
     unverified.verify_mode = ssl.CERT_NONE
     try:
         return _ask(http.client.HTTPSConnection(address, timeout=TIMEOUT_S, context=unverified), path)
-    except ssl.SSLError:  # a plain cluster
+    except ssl.SSLError:  # a plain cluster does not use TLS
         pass
     except (OSError, http.client.HTTPException) as error:
         return f"{address}: {error or type(error).__name__}"

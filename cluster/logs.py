@@ -1,14 +1,14 @@
-"""How a node logs. Each line names its event and what it is about, so that programs need not read the text:
+"""Structured logging for a node. Each log line has an event name and fields, so that programs need not parse its text:
 
     _log.info("connected to %(peer)s (boot %(boot)d)", log_event("peer_connected", peer=node, boot=boot))
 
-People get the text. With `log_format = "json"` a line is an object: `time`, `level`, `event`, `node`, what the event is about,
-and `text`. The names of events are kept from release to release; texts change.
+The default format is plain text. With `log_format = "json"`, each line is an object with `time`, `level`, `event`, `node`, the
+event's fields, and `text`. Event names are stable across releases, but the text may change.
 
-A node also remembers its last lines, for `moot support bundle`.
+A node also buffers its most recent log lines for `moot support bundle`.
 
-Invariant: what is remembered has no contents of documents. Errors that nobody expected may quote anything, so only their types
-and the places in the code are kept, and of the lines of other packages only who wrote them.
+Invariant: buffered lines contain no document contents. An unexpected exception may quote anything, so only its type and stack
+frames are kept. For lines from other packages, the message text is dropped.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ from cluster.errors import ClusterError, shortened
 
 TEXT: Final = "%(asctime)s %(levelname)-8s %(name)s: %(message)s"
 REMEMBERED: Final = {logging.INFO: 1000, logging.WARNING: 500}
-"""How many last lines are kept that are at least so severe: many of little importance must not replace a warning."""
+"""The number of recent lines buffered at or above each level. Separate buffers keep info lines from evicting warnings."""
 TEXT_CHARACTERS_MAX: Final = 500
 WRITTEN_CHARACTERS_MAX: Final = 32 * 1024
-"""Of the text of a line, and of its traceback."""
+"""The size limit for a line's text, and separately for its traceback."""
 OTHER: Final = "other"
-"""The event of lines that other packages write."""
+"""The event name of lines that other packages log."""
 
 
 def log_event(name: str, **about: object) -> Mapping[str, object]:
-    """What a line is about, for its text and for programs: `shard`, `peer` for another node, `request`, and so on."""
+    """Build the logging argument for an event. Typical fields are `shard`, `peer` (another node) and `request`."""
     return {"event": name, **about}
 
 
 def named(trace: str) -> str:
-    """The part of a text that names an error with the fields `request` and `trace`, if it has a trace."""
+    """Return the format string that identifies an error by its `request` field and, if it has a trace, its `trace` field."""
     return "error %(request)s of trace %(trace)s" if trace else "error %(request)s"
 
 
 def _fields(record: logging.LogRecord) -> Mapping[str, object]:
-    """What `log_event` gave; empty for lines of other packages."""
+    """Return the fields from `log_event`; empty for lines from other packages."""
     return record.args if isinstance(record.args, Mapping) and "event" in record.args else {}
 
 
@@ -54,37 +54,40 @@ def _within_limit(value: object) -> object:
 
 
 class TextLines(logging.Formatter):
-    """Lines for people."""
+    """A formatter for human-readable log lines."""
 
     def __init__(self) -> None:
         super().__init__(TEXT)
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """Within the size limit."""
+        """Format the message and truncate it to the size limit."""
         return shortened(super().formatMessage(record), WRITTEN_CHARACTERS_MAX)
 
     def formatException(self, ei: Any) -> str:
-        """Within the size limit."""
+        """Format the traceback and truncate it to the size limit."""
         return shortened(super().formatException(ei), WRITTEN_CHARACTERS_MAX)
 
     def formatTime(self, record: logging.LogRecord, datefmt: str | None = None) -> str:
-        """With the time zone, so that the logs of all machines can be compared."""
+        """Format the time with its UTC offset, so that logs from different machines can be compared."""
         return datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="milliseconds")
 
 
 class JsonLines(TextLines):
-    """Lines for programs. node: who writes them."""
+    """A formatter that writes each log line as a JSON object.
+
+    node: the name of the node, which is included in every line.
+    """
 
     def __init__(self, node: str) -> None:
         super().__init__()
         self._node = node
 
     def format(self, record: logging.LogRecord) -> str:
-        """One object without line breaks."""
+        """Format the record as a single line of JSON."""
         return json.dumps(self.row(record), default=str, ensure_ascii=False)
 
     def row(self, record: logging.LogRecord) -> dict[str, Any]:
-        """What the line has."""
+        """Return the record as a dict, ready for JSON encoding."""
         row = {
             "time": self.formatTime(record),
             "level": record.levelname.lower(),
@@ -98,7 +101,7 @@ class JsonLines(TextLines):
 
 
 class _DiscreetLines(JsonLines):
-    """Lines that may leave the cluster."""
+    """A JSON log formatter that redacts anything that may contain document contents, for use in support bundles."""
 
     def row(self, record: logging.LogRecord) -> dict[str, Any]:
         fields = {name: _discreet(value) for name, value in _fields(record).items()}
@@ -119,7 +122,7 @@ def _discreet(argument: object) -> object:
 
 
 class _Remembered(logging.Handler):
-    """Keeps the last lines of each level in REMEMBERED."""
+    """A log handler that keeps recent lines in one ring buffer for each level in REMEMBERED."""
 
     def __init__(self, node: str) -> None:
         super().__init__(min(REMEMBERED))
@@ -139,18 +142,18 @@ class _Remembered(logging.Handler):
 
     @property
     def lines(self) -> list[str]:
-        """All that are kept, oldest first."""
+        """All buffered lines, oldest first."""
         kept: set[tuple[int, str]] = set()
         return [line for _, line in sorted(kept.union(*self._lines.values()))]
 
 
 def begin(stream: TextIO, *, node: str, level: str, form: str) -> None:
-    """Log to a stream from now on. form: `text` or `json`."""
+    """Configure logging to a stream. `form` is `text` or `json`."""
     written = logging.StreamHandler(stream)
     written.setFormatter(JsonLines(node) if form == "json" else TextLines())
     logging.basicConfig(handlers=[written, _Remembered(node)], level=level.upper())
 
 
 def remembered() -> list[str]:
-    """The last lines of this process, as JSON, oldest first."""
+    """Return the buffered log lines of this process as JSON, oldest first."""
     return [line for handler in logging.root.handlers if isinstance(handler, _Remembered) for line in handler.lines]

@@ -1,8 +1,9 @@
-"""One package with two names: installed, it is `moot`, and `cluster` is its other name. In a checkout it is the reverse.
+"""An import alias that makes this package available as both `moot` and `cluster`.
 
-Both names give the same modules, so a class that was imported by either is one class. In a checkout, `deploy/checkout/moot.py`
-calls `serve_as`; beside an installed `moot`, `cluster.py` does, which deploy/hatch_build.py makes. If another package has the
-name `cluster`, its folder comes before that file, and `moot` does not notice.
+The real name is `moot` when the package is installed, and `cluster` in a checkout. Both names resolve to the same module
+objects, so a class is identical under either name. In a checkout, `deploy/checkout/moot.py` calls `serve_as`. In an
+installation, `cluster.py` does, which deploy/hatch_build.py generates. An unrelated package named `cluster` takes precedence
+over that file, without affecting `moot`.
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from types import CodeType, ModuleType
 from typing import Final
 
 PACKAGE: Final = __name__.partition(".")[0]
-"""The name under which this package was imported: for what needs it as text, such as `python -m`."""
+"""The real name of this package, for code that needs it as a string, such as a `python -m` command line."""
 
 pytest_plugins: Final = ("moot.pytest_plugin",)
-"""This module is the plugin `cluster.pytest_plugin`. pytest refuses one module with two names."""
+"""This module stands in for the plugin `cluster.pytest_plugin`, because pytest rejects one module under two names."""
 
 
 class _OtherName(MetaPathFinder, Loader):
-    """Finds modules by another name of the package."""
+    """An import finder and loader that resolves module names under the package's alias to the real modules."""
 
     def __init__(self, other: str) -> None:
         self._other = other
@@ -34,24 +35,24 @@ class _OtherName(MetaPathFinder, Loader):
         return PACKAGE + name[len(self._other) :]
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """See MetaPathFinder."""
+        """Return a spec for a name under the alias, if the real module exists."""
         if not name.startswith(f"{self._other}.") or find_spec(self._real(name)) is None:
             return None
         return ModuleSpec(name, self)
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """See Loader."""
+        """Import and return the real module."""
         module = import_module(self._real(spec.name))
         self._specs[spec.name] = module.__spec__
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """Give the module its own spec back, which the import has replaced."""
+        """Restore the module's original spec, which the import system has overwritten."""
         assert module.__spec__ is not None, "it was just imported"
         module.__spec__ = self._specs.pop(module.__spec__.name)
 
     def get_code(self, name: str) -> CodeType | None:
-        """For `python -m`."""
+        """Return the real module's code, which `python -m` requires."""
         spec = find_spec(self._real(name))
         assert spec is not None, "it was found"
         found: CodeType | None = spec.loader.get_code(spec.name)  # type: ignore[union-attr]
@@ -59,7 +60,7 @@ class _OtherName(MetaPathFinder, Loader):
 
 
 def serve_as(other: str) -> None:
-    """Let the package be imported by another name, too."""
+    """Make the package importable under an additional name."""
     if other not in (PACKAGE, "__main__"):
         sys.modules[other] = sys.modules[PACKAGE]
         sys.meta_path.insert(0, _OtherName(other))

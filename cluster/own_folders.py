@@ -1,6 +1,4 @@
-"""Folders that Moot makes for itself. Other users of the machine cannot read them, and git leaves them out: they hold data of
-people, and secrets.
-"""
+"""Private directories for user data and secrets, which other local users cannot read and git ignores."""
 
 from __future__ import annotations
 
@@ -13,15 +11,15 @@ from pathlib import Path
 from typing import Final
 
 ONLY_OWNER: Final = 0o077
-"""The umask of processes that write such folders for as long as they run."""
+"""The umask of long-running processes that write to private directories."""
 IGNORE_FILE: Final = ".gitignore"
 
 
 def keep_private(folder: Path, own: Collection[str]) -> None:
-    """Make a folder, or tighten one that is there. own: patterns of the names that Moot gives in it.
+    """Create a private directory, or restrict the permissions of an existing one.
 
-    What somebody else put there stays as it is. Git is told nothing then, because it might leave out too much. Raises OSError
-    if the folder cannot be made.
+    `own` holds the glob patterns of the entries that Moot creates. Other entries are left unchanged, and if there are any, no
+    `.gitignore` is written, because it would hide them too. Raises OSError if the directory cannot be created.
     """
     folder.mkdir(mode=stat.S_IRWXU, parents=True, exist_ok=True)
     tighten(folder)
@@ -31,18 +29,21 @@ def keep_private(folder: Path, own: Collection[str]) -> None:
         for path in _inside(folder / name):
             tighten(path)
     if len(made) == len(names):
-        with contextlib.suppress(OSError):  # the disk is full, say
+        with contextlib.suppress(OSError):  # for example, the disk is full
             (folder / IGNORE_FILE).write_text("*\n")
             tighten(folder / IGNORE_FILE)
 
 
 def private(path: str, flags: int) -> int:
-    """An `opener` for files that only their owner may read. One that is there keeps its mode."""
+    """An `opener` that creates files accessible only to their owner. An existing file keeps its mode."""
     return os.open(path, flags, stat.S_IRUSR | stat.S_IWUSR)
 
 
 def tighten(path: Path) -> None:
-    """Take away what group and others may do. Some disks have no modes, and some volumes belong to the one who mounted them."""
+    """Remove all group and other permissions.
+
+    Errors are ignored, because some file systems have no modes and some volumes belong to the user who mounted them.
+    """
     with contextlib.suppress(OSError):
         mode = stat.S_IMODE(path.lstat().st_mode)
         if mode & ONLY_OWNER and not path.is_symlink():

@@ -1,7 +1,7 @@
-"""The types of the bytes that replies, deltas and events carry. Each type says why its bytes may leave a node.
+"""Marker types for the bytes in replies, deltas and events. Each type records why its bytes are allowed to leave a node.
 
-Plain `bytes` do not fit these fields, so mypy rejects a payload whose origin nobody has declared. Only the modules that
-tests/project/test_exits.py lists may construct each type. At run time all of them are `bytes`. See docs/internals/exits.md.
+These fields do not accept plain `bytes`, so mypy rejects a payload of undeclared origin. Only the modules listed in
+tests/project/test_exits.py may construct each type. At run time, all of them are `bytes`. See docs/internals/exits.md.
 """
 
 from __future__ import annotations
@@ -9,18 +9,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal, NewType, TypeAlias
 
 Redacted = NewType("Redacted", bytes)
-"""State as one viewer may see it. Only `cluster.documents.views` makes it."""
+"""State that is filtered for one viewer. Only `cluster.documents.views` constructs it."""
 
 Unredacted = NewType("Unredacted", bytes)
-"""State with its hidden parts, on purpose: for an operator, a worker, another document or another node."""
+"""State that deliberately includes hidden fields, for an operator, a worker, another document or another node."""
 
 Relayed = NewType("Relayed", bytes)
-"""What was redacted elsewhere and is now decoded, merged or wrapped, or the file that it names."""
+"""Data that was redacted elsewhere and has only been decoded, merged or wrapped since, or a file that such data references."""
 
 Stateless = NewType("Stateless", bytes)
-"""Nothing from the fields of a document: static files, keys of documents, receipts."""
+"""Data that contains nothing from a document's fields: static files, document keys and receipts."""
 
 if TYPE_CHECKING:
     Payload: TypeAlias = Redacted | Unredacted | Relayed | Stateless | Literal[b"", b"[]"]
 else:
-    Payload = bytes  # msgspec cannot decode a union of several kinds of bytes
+    Payload = bytes  # msgspec cannot decode a union of several bytes types

@@ -1,4 +1,4 @@
-"""The pytest plugin: the fixtures `simulate` and `chaos`, and the log of simulated documents in the report of a failed test.
+"""The pytest plugin, which provides the `simulate` and `chaos` fixtures and adds command logs to failure reports.
 
     def test_a_bid_counts(simulate: Simulate) -> None:
         auction = simulate(Auction, by="seller@acme", title="A vase")
@@ -7,8 +7,8 @@
     def test_sales(chaos: RunChaos) -> None:
         chaos(Sale)  # see cluster/chaos
 
-pytest loads this module through its entry point. If the pyproject.toml of a project names its document under [tool.moot], tests
-import the document's modules from the bundle, so that test and document use the same classes (see simulate/importing.py).
+pytest loads this module through its entry point. If a project's pyproject.toml declares a document under [tool.moot], tests
+import the document's modules from the bundle, so that the tests and the document share classes (see simulate/importing.py).
 
 Invariant: a test run without simulations loads only this module. Everything else is imported on first use.
 """
@@ -37,12 +37,12 @@ if TYPE_CHECKING:
     from cluster.simulate import Simulation
 
 HOME: Final = Path(__file__).parents[1]
-"""Tests of Moot itself are below this folder."""
+"""The root directory of Moot's own tests."""
 SHOWN_MAX: Final = 20
-"""How many commands of each document the report of a failed test shows, the last ones."""
+"""The number of most recent commands per document that a failure report shows."""
 PAYLOAD_CHARACTERS: Final = 100
 MISSED: Final = "moot_missed"
-"""The property of a chaos test with what it never came to."""
+"""The name of the test property that lists what a chaos test never exercised."""
 OWN_TABLE: Final = b"[tool.moot]"
 _BEGAN: Final = pytest.StashKey[int]()
 _SEED: Final = pytest.StashKey[int]()
@@ -50,12 +50,13 @@ _FINDER: Final = pytest.StashKey[Any]()
 
 
 class _AsWritten(MetaPathFinder):
-    """Finds our modules before pytest does. It rewrites the asserts of every module of a plugin's distribution, which for ours
-    takes longer than most tests.
+    """An import finder that exempts Moot's modules from pytest's assertion rewriting.
+
+    pytest rewrites every module in a plugin's distribution, which for Moot takes longer than most tests.
     """
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """See MetaPathFinder."""
+        """Find Moot's modules with the standard path finder."""
         return PathFinder.find_spec(name, path, target) if name.startswith(f"{PACKAGE}.") else None
 
 
@@ -63,7 +64,10 @@ _AS_WRITTEN: Final = _AsWritten()
 
 
 class Simulate:
-    """The fixture `simulate`. made: the simulations of this test, the oldest first."""
+    """The `simulate` fixture: a factory for simulated documents.
+
+    made: the simulations that this test has created, oldest first.
+    """
 
     def __init__(self, seed: int, root: Path) -> None:
         self.seed = seed
@@ -84,8 +88,8 @@ class Simulate:
     ) -> Simulation:
         """Simulate a document.
 
-        document: its class, or the path of its file, package or project, relative to the root directory of pytest. All other
-        arguments are those of `Document.simulate`. Without a seed it uses the one of --moot-seed.
+        document: its class, or the path of its file, package or project, relative to pytest's root directory.
+        The other arguments are those of `Document.simulate`. The seed defaults to the value of --moot-seed.
         """
         cls: Any = self.load(document) if isinstance(document, (Path, str)) else document
         given: dict[str, Any] = {} if now is None else {"now": now}
@@ -103,9 +107,9 @@ class Simulate:
         return made
 
     def load(self, path: Path | str) -> type[Document]:
-        """The document class at a path. Its module has the classes of the refusals that the document raises.
+        """Load the document class at a path. Its module contains the refusal classes that the document raises.
 
-        See `load` of cluster.simulate.importing.
+        See `cluster.simulate.importing.load`.
         """
         found: type[Document] = import_module("cluster.simulate.importing").load(self._root / path)
         return found
@@ -113,17 +117,21 @@ class Simulate:
 
 @pytest.fixture
 def simulate(request: pytest.FixtureRequest) -> Iterator[Simulate]:
-    """Makes simulations of documents for one test."""
+    """Provide a factory for simulated documents, scoped to one test."""
     made = Simulate(request.config.stash[_SEED], request.config.rootpath)
     yield made
     if request.config.getoption("--moot-replay"):
         for simulation in made.made:
             verdict = simulation.replay()
-            assert verdict.equal, f"{verdict.document} does not replay as it ran: {verdict.differences or verdict.chain}"
+            assert verdict.equal, f"{verdict.document} diverged on replay: {verdict.differences or verdict.chain}"
 
 
 class RunChaos:
-    """The fixture `chaos`. first, runs: the seeds that it runs. test: the pytest test."""
+    """The `chaos` fixture: a runner for chaos tests.
+
+    first, runs: the first seed and the number of seeds to run.
+    test: the pytest item.
+    """
 
     def __init__(self, first: int, runs: int, test: pytest.Item) -> None:
         self.first = first
@@ -131,10 +139,10 @@ class RunChaos:
         self._test = test
 
     def __call__(self, chaos: type[Chaos[Any]]) -> None:
-        """Run a chaos test: each seed on `simulate()`, then each in a simulated cluster.
+        """Run a chaos test with each seed, first on `simulate()` and then in a simulated cluster.
 
-        The seeds are always the same ones, so it does not fail now and then. Raises AssertionError with a report for the first
-        seed that fails, and TypeError for a class that is no chaos test.
+        The seeds are fixed, so the test is not flaky. Raises AssertionError with a report for the first failing seed, and
+        TypeError if the class is not a chaos test.
         """
         __tracebackhide__ = True
         declaration = import_module("cluster.chaos.declaration").read_declaration(chaos)
@@ -153,23 +161,21 @@ class RunChaos:
 
 @pytest.fixture
 def chaos(request: pytest.FixtureRequest) -> RunChaos:
-    """Runs a class of `cluster.chaos`: users who do what they may, under faults, while its checks watch."""
+    """Provide a runner for `cluster.chaos` tests, which check invariants while simulated users act under injected faults."""
     return RunChaos(request.config.stash[_SEED], request.config.getoption("--chaos-seeds"), request.node)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Options of the fixtures."""
-    group = parser.getgroup("moot", "documents of Moot")
-    group.addoption(
-        "--moot-seed", type=int, default=0, metavar="N", help="seed of everything random in simulations (default: 0)"
-    )
-    group.addoption("--chaos-seeds", type=int, default=5, metavar="N", help="runs of each chaos test (default: 5)")
-    group.addoption("--moot-replay", action="store_true", help="run every simulation again at its end and compare")
+    """Register the command-line options of the fixtures."""
+    group = parser.getgroup("moot", "Moot documents")
+    group.addoption("--moot-seed", type=int, default=0, metavar="N", help="random seed for simulations (default: 0)")
+    group.addoption("--chaos-seeds", type=int, default=5, metavar="N", help="number of seeds per chaos test (default: 5)")
+    group.addoption("--moot-replay", action="store_true", help="replay every simulation after its test and compare the results")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests() -> None:
-    """Import our modules as they are, also for a conftest.py."""
+    """Disable assertion rewriting for Moot's modules before any conftest.py imports them."""
     sys.meta_path.insert(0, _AS_WRITTEN)
 
 
@@ -184,7 +190,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Name what chaos tests never came to: a message that is always refused tests nothing."""
+    """Report what the chaos tests never exercised, since a message that is always refused tests nothing."""
     reports = terminalreporter.stats.get("passed", [])
     missed = [line for report in reports for name, line in getattr(report, "user_properties", ()) if name == MISSED]
     if missed:
@@ -194,14 +200,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def pytest_unconfigure(config: pytest.Config) -> None:
-    """Undo the changes to imports."""
+    """Remove the plugin's import finders."""
     for finder in (config.stash.get(_FINDER, None), _AS_WRITTEN):
         if finder in sys.meta_path:
             sys.meta_path.remove(finder)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Remember which simulations were made before the test."""
+    """Record which simulations existed before the test."""
     item.stash[_BEGAN] = _number_now()
 
 
@@ -212,11 +218,11 @@ def pytest_runtest_makereport(
     """Add the log of each simulated document to the report of a failed test."""
     if call.excinfo is not None and HOME not in item.path.parents:
         for name in [name for name in sys.modules if name.startswith(f"{PACKAGE}.")]:
-            vars(sys.modules[name]).setdefault("__tracebackhide__", True)  # authors look for their own lines
+            vars(sys.modules[name]).setdefault("__tracebackhide__", True)  # show only the author's frames
     report = yield
     if report.failed and call.when in ("call", "teardown"):
         began = item.stash.get(_BEGAN, 0)
-        documents: dict[object, Simulation] = {}  # several simulations may be of one document
+        documents: dict[object, Simulation] = {}  # several simulations may share one document
         for simulation in _simulations():
             if simulation.number >= began:
                 documents.setdefault((simulation.node, simulation.document), simulation)
@@ -226,7 +232,7 @@ def pytest_runtest_makereport(
 
 
 def told(simulation: Simulation) -> str:
-    """The seed, the last commands, and the tracebacks of failed handlers."""
+    """Format a simulation's seed, its most recent commands and the tracebacks of failed handlers."""
     rows = simulation.history()["commands"]
     lines = [f"seed {simulation.seed}, {simulation.now.isoformat()}, {len(rows)} commands"]
     if len(rows) > SHOWN_MAX:
@@ -238,7 +244,7 @@ def told(simulation: Simulation) -> str:
         if len(payload) > PAYLOAD_CHARACTERS:
             payload = payload[: PAYLOAD_CHARACTERS - 1] + "…"
         lines.append(f"  {place:<7} {row['sender']:<20} {what:<12} {row['code']:<8} {payload}")
-    failed = Counter(simulation.own_errors)  # a flow that fails is tried again and again
+    failed = Counter(simulation.own_errors)  # a failing flow is retried, so tracebacks repeat
     return "\n".join([*lines, *(text if times == 1 else f"{text}\n({times} times)" for text, times in failed.items())])
 
 

@@ -1,7 +1,8 @@
-"""Finds the node to which an operation for a document is sent.
+"""Request routing: selects the node to which an operation on a document is sent.
 
-The shard map says which nodes have a replica of the document's shard, and hints say which of them leads. Both can be out of
-date. A node that does not lead answers NotLeader and names the leader, so any node serves any key in at most one hop.
+The shard map lists the replicas of the document's shard, and leader hints indicate which of them is the leader. Both can be
+stale. A node that is not the leader responds with NotLeader and identifies the leader, so any node can serve any key in at most
+one hop.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from cluster.shardmap.split import apply_split
 
 
 class Router:
-    """What one node knows about the leaders of shards.
+    """A node's routing state: its copy of the shard map and its cache of leader hints.
 
-    map: the newest shard map that this node has.
+    map: the newest shard map known to this node.
     """
 
     def __init__(self, node: NodeId, shard_map: ShardMap) -> None:
@@ -26,13 +27,13 @@ class Router:
         self._hints: dict[ShardId, NodeId] = {}
         self._tried: dict[ShardId, int] = {}
         self._early_splits: dict[ShardId, tuple[Split, int, LogIndex, tuple[Placement, ...]]] = {}
-        """By new shard: splits that happened, but that no map from the system shard has shown yet."""
+        """Completed splits that the system shard's map does not reflect yet, keyed by child shard."""
 
     def shard_of(self, space: str, key: str) -> ShardId:
         return self.map.shard_of(space, key)
 
     def adopt(self, shard_map: ShardMap) -> None:
-        """Replace the map by a newer one, and apply again the splits that it does not show yet."""
+        """Switch to a newer map, and reapply the splits that it does not reflect yet."""
         self.map = shard_map
         early = self._early_splits
         self._early_splits = {}
@@ -40,14 +41,16 @@ class Router:
             self.apply_split(split, end, configured, replicas)
 
     def apply_split(self, split: Split, end: int, configured: LogIndex, replicas: tuple[Placement, ...] | None = None) -> None:
-        """Route by a split before the system shard's map shows it. The map keeps its version, so that the map which shows the
-        split replaces it.
+        """Apply a split locally before the system shard's map reflects it.
 
-        end: where the interval of the old shard ended. replicas: those of the new shard; by default those of the old one.
+        The local map keeps its version, so that the authoritative map replaces it later.
+
+        end: the end of the parent shard's hash range before the split.
+        replicas: the replicas of the child shard; defaults to those of the parent.
         """
         parent = self.map.get(split.shard)
         if parent is None or parent.end != end or self.map.get(split.child) is not None:
-            return  # this map is older than the split's plan, or shows the split already
+            return  # the map either predates the split's plan or already reflects the split
         try:
             state = apply_split(self.map.state, split, configured, replicas or parent.replicas)
         except InvalidRequest:
@@ -56,23 +59,25 @@ class Router:
         self.map = ShardMap(replace(state, version=self.map.version))
 
     def early_split_of(self, shard: ShardId) -> str:
-        """The split of this shard that the map does not show yet, as text for `learn_split` of another node; else empty. It
-        goes with the refusal of an operation that was routed to the wrong shard."""
+        """Encode this shard's locally applied split for another node's `learn_split`; empty if there is none.
+
+        The result accompanies the rejection of an operation that was routed to the wrong shard.
+        """
         early = [(split, end) for split, end, _, _ in self._early_splits.values() if split.shard == shard]
         return f"{shard}:{early[0][0].at}:{early[0][0].child}:{early[0][1]}" if early else ""
 
     def learn_split(self, text: str) -> None:
-        """Apply what another node's `early_split_of` gave. Malformed text is ignored."""
+        """Apply a split encoded by another node's `early_split_of`. Malformed input is ignored."""
         parts = text.split(":")
         if len(parts) == 4 and all(part.isascii() and part.isdecimal() and len(part) <= 10 for part in parts):
             shard, at, child, end = map(int, parts)
             self.apply_split(Split(ShardId(shard), at, ShardId(child)), end, LogIndex(0))
 
     def hint(self, shard: ShardId, leader: NodeId | None) -> None:
-        """Remember who leads a shard, as another node said; None when that node does not know.
+        """Cache a shard's leader as reported by another node. `leader` is None if that node does not know it.
 
-        A hint that names this node is dropped. Its own replica knows whether it leads, and the hint would outlive the
-        leadership and hide that no leader can be reached.
+        A hint that points to this node is dropped. The local replica knows whether it is the leader, and the hint would outlive
+        the leadership and mask the fact that no leader is reachable.
         """
         if leader is None or leader in ("", self.node):
             self._hints.pop(shard, None)
@@ -85,10 +90,11 @@ class Router:
     def node_for(
         self, shard: ShardId, local_leader: NodeId | None, connected: frozenset[NodeId] | set[NodeId]
     ) -> NodeId | None:
-        """Where a node with a replica of the shard sends an operation: to the leader that its replica knows, else to the hinted
-        one. None when neither can be reached.
+        """Choose the target for an operation on a shard that has a local replica.
 
-        connected: the peers that messages can be sent to.
+        Returns the leader known to the local replica, otherwise the hinted leader, or None if neither is reachable.
+
+        connected: the reachable peers.
         """
         for candidate in (local_leader, self._hints.get(shard)):
             if candidate is not None and (candidate == self.node or candidate in connected):
@@ -96,8 +102,9 @@ class Router:
         return None
 
     def any_replica_for(self, shard: ShardId, connected: frozenset[NodeId] | set[NodeId]) -> NodeId | None:
-        """Where a node without a replica of the shard sends an operation: to the hinted leader, else to the nodes that the map
-        names, in turn."""
+        """Choose the target for a shard without a local replica: the hinted leader, otherwise its replicas in round-robin
+        order.
+        """
         hinted = self._hints.get(shard)
         if hinted is not None and hinted in connected:
             return hinted
@@ -110,6 +117,6 @@ class Router:
         return holders[turn % len(holders)]
 
     def forget_node(self, node: NodeId) -> None:
-        """Drop the hints that name a node whose connection was lost."""
+        """Drop the hints that point to a disconnected node."""
         for shard in [shard for shard, hinted in self._hints.items() if hinted == node]:
             del self._hints[shard]

@@ -38,7 +38,7 @@ def decompress(frame: bytes, bytes_max: int, *, allow_extra_data: bool = True) -
 
     try:
         if zstandard.get_frame_parameters(frame).content_size > bytes_max:
-            raise FrameTooLarge("a frame is too large")
+            raise FrameTooLarge("the frame is too large")
         return zstandard.ZstdDecompressor().decompress(frame, allow_extra_data=allow_extra_data)
     except zstandard.ZstdError as error:
         raise InvalidFrame(str(error)) from error

@@ -136,13 +136,13 @@ def test_lease_leaves_room_for_the_heartbeat_that_renews_it() -> None:
 
 
 def test_documents_can_leave_the_disks_only_for_an_archive() -> None:
-    with pytest.raises(ConfigurationInvalid, match="cold_after_days = 30 is not legal: 0 without `archive`"):
+    with pytest.raises(ConfigurationInvalid, match="cold_after_days = 30 is not valid; allowed values: 0, unless `archive`"):
         make(cold_after_days=30)
     assert make(cold_after_days=30, archive="/backup").cold_after_days == 30
 
 
 def test_ports_of_one_node_must_differ() -> None:
-    with pytest.raises(ConfigurationInvalid, match="must differ"):
+    with pytest.raises(ConfigurationInvalid, match="all differ"):
         make(peer_port=7400)
 
 
@@ -159,7 +159,7 @@ def test_a_node_must_listen_on_its_ports_in_the_list_of_first_nodes() -> None:
 
 @pytest.mark.parametrize("broken", [(THREE[0], THREE[0], THREE[1]), (THREE[0], THREE[1], "n3=127.0.0.1:7400:1:2")])
 def test_a_node_or_an_address_named_twice_is_refused(broken: tuple[str, ...]) -> None:
-    with pytest.raises(ConfigurationInvalid, match="once"):
+    with pytest.raises(ConfigurationInvalid, match="duplicate"):
         make(initial_nodes=tuple(map(InitialNode.parse, broken)))
 
 
