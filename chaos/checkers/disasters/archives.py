@@ -28,7 +28,7 @@ class Archives:
 
     complete_cluster: the newest cluster whose archive in the configured bucket was called complete; empty if there is none.
     exchanging: whether the nodes are being given another archive. is_foreign: whether the bucket holds another history.
-    has_gap: whether `moot status` has reported since it was last called complete that a log was cut before the archive had it.
+    has_gap: whether a node has reported, since the archive was last called complete, that it truncated unarchived entries.
     """
 
     def __init__(self, world: DisasterWorld) -> None:

@@ -86,6 +86,8 @@ class Machines(Observer):
         """These machines are gone for good."""
         for node in nodes:
             self.world.note("destroyed", node.name, "")
+            if node.up and node.core.archiver is not None and node.core.archiver.cut:
+                self.world.archives.has_gap = True  # the node reports it, even if the operator has not looked yet
             self.destroyed.add(node.name)
             self.world.story.leaving.add(node.name)
             node.kill(1.0, host_down=True)
