@@ -1,9 +1,9 @@
-"""The turn of a node without peers. It goes on while documents cause more, and syncs the disk once.
+"""The turn of a single-node cluster, which runs commands and the commands that they trigger with a single fsync.
 
-Such a node writes everything into one write-ahead log, in order. So a command may be applied before it is durable, and so may
-all that it causes. A crash takes a cause only together with its effects.
+A node without peers appends all writes to one write-ahead log, in order. It may therefore apply a command, and everything that
+the command triggers, before the command is durable: a crash that loses a command also loses its effects.
 
-Invariant: nobody hears of anything before the sync.
+Invariant: no frame or response leaves the node before the fsync.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from cluster.core.outbox import Ready
 from cluster.storage.engine import Batch
 
 ROUNDS_MAX: Final = 16
-"""So often commands may cause others before everybody else has a turn."""
+"""The maximum number of step-and-apply rounds in one turn, so that a chain of triggered commands cannot starve other work."""
 
 
 def run_alone(
@@ -26,9 +26,12 @@ def run_alone(
     write: Callable[[Batch], None],
     expired: Callable[[], bool],
 ) -> tuple[Ready, bool]:
-    """Take the turn. Returns what others get, and whether the disk must be synced before. Its owner does both at once.
+    """Run one turn. Returns the output, and whether the caller must sync the disk before it releases that output.
 
-    compute: runs one step of the pump, at the present time. expired: whether others have waited long enough.
+    The caller performs the sync and the release immediately.
+
+    compute: runs one step of the node core at the current time.
+    expired: returns whether the turn has used up its time slice.
     """
     held, needs_sync = Ready(), False
     steps: tuple[Callable[[float], Ready], ...] = (
@@ -41,7 +44,7 @@ def run_alone(
             output = compute(step)
             if output.batch:
                 write(output.batch)
-            held.frames += output.frames  # former peers may have to learn something
+            held.frames += output.frames  # frames may still be addressed to former peers
             held.deliveries += output.deliveries
             needs_sync |= core.needs_sync
         if not core.goes_on or expired():

@@ -1,6 +1,6 @@
-"""Builds a node's pump from what is on its disk, for real nodes and for simulated ones.
+"""Builds the node core from a node's stored state, for both real and simulated nodes.
 
-Invariant: a start needs only the disk. It does not wait for gossip or for the system shard.
+Invariant: startup needs only the local disk. It does not wait for gossip or for the system shard.
 """
 
 from __future__ import annotations
@@ -60,17 +60,20 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class CoreDependencies:
-    """Everything that a pump gets from outside.
+    """The injected dependencies and settings of the node core.
 
-    generation: the number of this boot. It must be durable before any message is sent.
-    power_lost_before: the newest generation before which unsynced writes may have been lost; 0 if there is none.
-    first_nodes, shard_count, replication_factor: define the first shard map, which is valid until the system shard decides
-        another one. first_nodes is empty if the decisions are on the disk.
-    peers: the other nodes, until the decisions name them. Default: the other first nodes.
-    cache_bytes_max: for all shards together. commands_max: in one log entry.
-    clock: monotonic milliseconds. entropy: n random bytes from the operating system.
-    random: for uses where values only have to be spread, such as timeouts.
-    work: records what takes the node's time; the default records nothing. stuck_at: see `ApplierDependencies`.
+    generation: the boot counter. It must be durable before any message is sent.
+    power_lost_before: the latest generation before which unsynced writes may have been lost, or 0.
+    first_nodes, shard_count, replication_factor: define the initial shard map, which applies until the system shard replaces
+    it. `first_nodes` is empty if the cluster metadata is already on disk.
+    peers: the other nodes, until the cluster metadata lists them. Defaults to the other `first_nodes`.
+    cache_bytes_max: the document cache size for all shards combined.
+    commands_max: the maximum number of commands per log entry.
+    clock: returns monotonic milliseconds.
+    entropy: returns n random bytes from the operating system.
+    random: non-cryptographic randomness, for example to jitter timeouts.
+    work: records how the node spends its time. The default records nothing.
+    stuck_at: see `ApplierDependencies`.
     """
 
     node: NodeId
@@ -101,7 +104,7 @@ class CoreDependencies:
 
 
 class _SystemShardListener:
-    """Passes on what this node's replica of the system shard applies: bundles to the disk, decisions to the pump."""
+    """A listener on the local replica of the system shard that stores new bundles and passes new metadata to the node core."""
 
     def __init__(self, programs: ProgramCache, bundles: BundleStore) -> None:
         self._programs = programs
@@ -122,8 +125,9 @@ class _SystemShardListener:
 
 
 def open_core(around: CoreDependencies) -> NodeCore:
-    """Build the pump with all replicas of this node. A replica whose log cannot be read is recorded as lost, and not opened.
-    Raises StorageDamaged if the node's own records cannot be read.
+    """Build the node core and open all local replicas. A replica with an unreadable log is marked as lost instead.
+
+    Raises StorageDamaged if the node's own metadata is unreadable.
     """
     now_ms = around.clock()
     bundles = BundleStore(around.engine)
@@ -179,7 +183,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         number = one.shard.shard
         mapped = router.map.get(number)
         if mapped is not None and mapped == one.shard:
-            # Saves memory: there are thousands of shards, and equal objects are shared.
+            # Share equal objects to save memory, because there can be thousands of shards.
             first = node_metadata.first_configuration(mapped)
             one = msgspec.structs.replace(one, shard=mapped, first=first if first == one.first else one.first)
         members = Members(one.first)
@@ -235,7 +239,7 @@ def _transfers(config: CoreConfig, metadata: MetadataCache, liveness: NodeLivene
 
 
 def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
-    """The shard map from which an empty data directory gets its first replicas. A node that joined later gets none from it."""
+    """Return the shard map that assigns an empty data directory its initial replicas. A node that joined later gets none."""
     if decided is not None and not around.first_nodes:
         return ShardMap(decided)
     return bootstrap(around.first_nodes, around.shard_count, around.replication_factor)
@@ -244,7 +248,7 @@ def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
 def _opened(
     held: HeldShards, open_held: Callable[[Held, float], ShardReplica], engine: Engine, now_ms: float
 ) -> dict[ShardId, ShardReplica]:
-    """Open the replicas of this node. Those that cannot be opened are recorded as lost in `held`."""
+    """Open the local replicas. Any that cannot be opened are marked as lost in `held`."""
     replicas: dict[ShardId, ShardReplica] = {}
     for shard, one in list(held.items()):
         if one.replica:
@@ -256,7 +260,7 @@ def _opened(
 
 
 def _lost(one: Held, error: OperatorError, engine: Engine) -> Held:
-    """Record a replica as lost: it may have acknowledged entries and granted votes that are gone."""
+    """Durably mark a replica as lost, because it may have acknowledged entries and granted votes that it no longer has."""
     lost = msgspec.structs.replace(one, replica=ReplicaId(0), lost=one.replica, why=error.message)
     batch = Batch()
     node_metadata.remember_held(batch, lost)

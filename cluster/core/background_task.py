@@ -1,9 +1,8 @@
-"""A part of a node that gets a turn: it sends, answers or repeats something by itself, and not only when asked.
+"""The protocol for background tasks: components of the node core that send, respond or retry on their own schedule.
 
-A new part needs these members, and a place among the parts of `cluster.core.node_core`. Most turns run a few commands and
-visit no
-part. They are asked when their time has come, with each round of heartbeats, and after `Schedule.parts_called` was set: by
-every event of the pump but commands and the messages of Raft. If these give a part work, it must set this itself.
+A new task implements this protocol and is registered in `cluster.core.node_core`. Most turns run a few commands and skip all
+tasks. Tasks run when a deadline expires, with each heartbeat round, and after the wake-up flag `Schedule.parts_called` is set.
+Every event sets that flag except commands and Raft messages, so code that gives a task work on those paths must set it.
 """
 
 from __future__ import annotations
@@ -12,18 +11,18 @@ from typing import Protocol
 
 
 class BackgroundTask(Protocol):
-    """One of a node's parts."""
+    """A component of the node core that performs work of its own, driven by deadlines and `tick`."""
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn has work here, even if nothing arrives."""
+        """Whether the task has work for the next turn even without new input."""
         ...
 
     @property
     def deadline_ms(self) -> float:
-        """When a turn must come for this part, whatever arrives; infinite for never."""
+        """The time at which the task must run next even without new input, or infinity."""
         ...
 
     def tick(self, now_ms: float) -> None:
-        """Do what is due. Returns at once if that is nothing."""
+        """Perform any work that is due. Returns immediately if there is none."""
         ...

@@ -1,16 +1,15 @@
-"""Compares the wall clocks of nodes, and keeps a wrong clock from setting the time of a shard.
+"""Clock skew detection, which prevents a node with a wrong wall clock from setting a shard's time.
 
-A shard's time is its leader's wall clock. Answers to heartbeats contain the wall clocks of peers. A leader keeps its timestamps
-within CLOCK_OFF_MS_MAX of the median of its voters' clocks. If its clock is further off than RESIGN_OFF_MS, it hands over to a
-voter whose clock is close to the median. While all known clocks agree, none of this is computed.
+A shard's time is its leader's wall clock. Heartbeat replies carry the wall clocks of peers, and a leader keeps its timestamps
+within CLOCK_OFF_MS_MAX of the median of its voters' clocks. If its own clock is off by more than RESIGN_OFF_MS, it transfers
+leadership to a voter whose clock is near the median. None of this is computed while all known clocks agree.
 
-A time that was too late cannot be taken back, and one that was too early is made up at once. So timestamps go by the earlier of
-two middle clocks, and by what was last known of a voter that is away.
+A timestamp that is too far ahead cannot be undone, whereas one that lags is corrected by the next entry. Timestamps therefore
+use the lower median, and include the last known clock of a disconnected voter.
 
-If the clocks of most voters were ahead and are set right, the time of the shard goes on from where it is: see
-`cluster.shard.slewed_clock`.
+`cluster.shard.slewed_clock` handles the case in which a majority of the clocks was ahead and is then corrected.
 
-Invariant: safety never depends on clocks. A shard's time never goes back, also under a new leader.
+Invariant: safety never depends on clocks. A shard's time never decreases, even across leader changes.
 """
 
 from __future__ import annotations
@@ -27,39 +26,42 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.replica import ShardReplica
 
 RESIGN_OFF_MS = 2_000.0
-"""A leader whose clock differs from the median by more than this hands over, if a voter's clock is close to it."""
+"""A leader whose clock is further than this from the median transfers leadership, if a voter's clock is near the median."""
 
 RESIGN_PAUSE_MS = 10_000.0
-"""Time between two attempts to hand over the same shard."""
+"""The minimum interval between two attempts to transfer leadership of the same shard."""
 
 JUMP_MS = 5.0
-"""Smaller steps of this node's wall clock against its monotonic clock are ignored: the two never agree to the millisecond."""
+"""The largest jump of the local wall clock that is ignored, because it never tracks the monotonic clock exactly."""
 
 ROUND_TRIP_MS_MAX = 1_000.0
-"""If an answer took longer, the clock in it is too inexact to call any clock wrong."""
+"""A clock reading with a longer round trip is too imprecise to establish that any clock is wrong."""
 
 
 class Clocks:
-    """off: whether any known clock differs from this node's by more than CLOCK_OFF_MS_MAX."""
+    """Tracks the offsets between this node's wall clock and those of its peers.
+
+    off: whether any known clock differs from the local one by more than CLOCK_OFF_MS_MAX.
+    """
 
     def __init__(self) -> None:
         self.off = False
         self._was_off = False
         self._offset_ms = 0.0
-        """This node's wall clock minus its monotonic clock, without steps below JUMP_MS."""
+        """The local wall clock minus the monotonic clock, ignoring jumps of up to JUMP_MS."""
         self._exact_ms = 0.0
-        """The same, exactly."""
+        """The same offset without that smoothing."""
         self._offsets_ms: dict[NodeId, float] = {}
         """Each peer's wall clock minus this node's monotonic clock."""
         self._rough_ms: dict[NodeId, float] = {}
-        """The same of other peers: their connection broke, or all their answers were slow. Only timestamps use these."""
+        """Imprecise offsets, for peers that disconnected or whose replies were all slow. Only timestamps use them."""
         self._doubted = False
-        """Like `off`, with those clocks too."""
+        """Like `off`, but including the imprecise offsets."""
         self._resigned_ms: dict[ShardId, float] = {}
-        """When this node last tried to hand over each shard."""
+        """When this node last tried to transfer leadership of each shard."""
 
     def note(self, now_ms: float, wall_ms: int) -> bool:
-        """Read this node's clocks, once a turn. Returns whether its wall clock was set."""
+        """Record the local clocks, once per turn. Returns whether the wall clock has jumped."""
         offset_ms = self._exact_ms = wall_ms - now_ms
         if abs(offset_ms - self._offset_ms) <= JUMP_MS:
             return False
@@ -68,30 +70,30 @@ class Clocks:
         return True
 
     def wall_ms(self, now_ms: float) -> int:
-        """This node's wall clock at a time of its monotonic clock."""
+        """Convert a monotonic time to local wall-clock time."""
         return max(0, round(now_ms + self._offset_ms))
 
     def read_ms(self, now_ms: float) -> int:
-        """What this node's wall clock shows in the turn of `now_ms`, to the millisecond."""
+        """Return the exact reading of the local wall clock in the turn at `now_ms`."""
         return round(now_ms + self._exact_ms)
 
     def at_ms(self, wall_ms: float) -> float:
-        """The time of this node's monotonic clock when its wall clock shows `wall_ms`, if neither is set meanwhile."""
+        """Convert a local wall-clock time to monotonic time, assuming that neither clock jumps in between."""
         return wall_ms - self._exact_ms
 
     def heard(self, node: NodeId, wall_ms: int, sent_ms: float, now_ms: float) -> None:
-        """A peer's wall clock was `wall_ms` at some time between `sent_ms` and now."""
+        """Record that a peer's wall clock read `wall_ms` at some point between `sent_ms` and now."""
         if wall_ms <= 0:
             return
         if now_ms - sent_ms <= ROUND_TRIP_MS_MAX:
             self._offsets_ms[node] = wall_ms - (sent_ms + now_ms) / 2
             self._rough_ms.pop(node, None)
-        elif node not in self._offsets_ms:  # of all that it can be, the closest to this node's
+        elif node not in self._offsets_ms:  # choose the possible offset that is closest to the local one
             self._rough_ms[node] = min(max(self._offset_ms, wall_ms - now_ms), wall_ms - sent_ms)
         self._compare()
 
     def forget(self, node: NodeId) -> None:
-        """The connection to a peer broke. It may come back with another clock."""
+        """Mark a disconnected peer's offset as imprecise, because it may reconnect with a different clock."""
         if node in self._offsets_ms:
             self._rough_ms[node] = self._offsets_ms.pop(node)
             self._compare()
@@ -103,21 +105,22 @@ class Clocks:
 
     @property
     def earliest_ms(self) -> float:
-        """The earliest of all known wall clocks, minus this node's monotonic clock. What is old by it is old."""
+        """The earliest known wall clock minus the monotonic clock. Data that has expired by this clock has expired by all."""
         return min([self._offset_ms, *self._offsets_ms.values()])
 
     @property
     def known(self) -> bool:
-        """Whether there is a peer whose clock is known."""
+        """Whether the clock of at least one peer is known."""
         return bool(self._offsets_ms)
 
     def peers_ahead_ms(self) -> dict[NodeId, float]:
-        """How far the known clocks of peers are ahead of this node's."""
+        """Return how far each known peer clock is ahead of the local one."""
         return {node: offset_ms - self._offset_ms for node, offset_ms in self._offsets_ms.items()}
 
     def own_ahead_ms(self, nodes: int) -> float | None:
-        """How far this node's clock is ahead of those on which most of so many nodes agree; None if no such clocks are known.
-        Of two clocks that differ, either may be the wrong one.
+        """Return how far the local clock is ahead of the clocks on which a majority of `nodes` nodes agrees.
+
+        Returns None without such a majority: of two clocks that differ, either may be wrong.
         """
         known_ms = [self._offset_ms, *self._offsets_ms.values()]
         median_ms = median(known_ms)
@@ -132,23 +135,25 @@ class Clocks:
         return any(abs(offset_ms - self._offset_ms) > CLOCK_OFF_MS_MAX for offset_ms in offsets_ms.values())
 
     def concern(self) -> bool:
-        """Whether clocks are off, or were in the last round of heartbeats. Then timers and leaders must be checked again."""
+        """Return whether timers and leaders must be rechecked, because clocks are skewed or were in the previous heartbeat
+        round.
+        """
         concerned = self.off or self._was_off
         self._was_off = self.off
         return concerned
 
     def median_ms(self, replica: ShardReplica) -> float | None:
-        """How far the median of the voters' clocks is ahead of this node's; None if the clocks of most voters are unknown."""
+        """Return how far the median voter clock is ahead of the local one, or None unless a majority of the clocks is known."""
         return voters_median_ms(self._voters(replica).values(), len(replica.raft.configuration.voters))
 
     def worse(self, replica: ShardReplica) -> frozenset[ReplicaId]:
-        """The voters that should not take over a shard that is led here, because their clocks are wrong."""
+        """Return the voters that should not take over leadership from this node because their clocks are wrong."""
         if not self.off:
             return frozenset()
         return worse_clocks(self._voters(replica), len(replica.raft.configuration.voters), replica.replica)
 
     def _voters(self, replica: ShardReplica, *, roughly: bool = False) -> dict[ReplicaId, float]:
-        """How far the known clocks of a shard's voters are ahead of this node's. Its own replica counts too, if it votes."""
+        """Return how far each known voter clock is ahead of the local one, including the local replica if it is a voter."""
         configuration = replica.raft.configuration
         offsets_ms = ChainMap(self._offsets_ms, self._rough_ms) if roughly else self._offsets_ms
         voters, ahead = configuration.voters, {}
@@ -160,7 +165,7 @@ class Clocks:
         return ahead
 
     def stamp(self, replica: ShardReplica, wall_ms: int) -> int:
-        """The timestamp for a leader's next entry: its wall clock, but close to the median of its voters' clocks."""
+        """Return the timestamp for a leader's next entry: its wall clock, clamped to a range around the median voter clock."""
         if not self._doubted:
             return wall_ms
         known_ms = self._voters(replica, roughly=True).values()
@@ -170,11 +175,14 @@ class Clocks:
         return round(min(max(wall_ms, wall_ms + ahead_ms - CLOCK_OFF_MS_MAX), wall_ms + ahead_ms + CLOCK_OFF_MS_MAX))
 
     def time_of(self, replica: ShardReplica, now_ms: float) -> int:
-        """The time of a shard that is led here. Use it for whatever lasts: this node's own clock may be wrong."""
+        """Return the time of a shard that this node leads.
+
+        Use it for anything durable, because the local clock may be wrong.
+        """
         return replica.time_at(now_ms, self.stamp(replica, self.wall_ms(now_ms)))
 
     def expect(self, replica: ShardReplica, time_ms: float) -> float:
-        """When a shard's time is `time_ms`, by this node's wall clock, if neither clock is set meanwhile."""
+        """Return the local wall-clock time at which a shard's time reaches `time_ms`, assuming that no clock jumps."""
         ahead_ms = 0.0
         if self._doubted:
             wall_ms = 1 << 50
@@ -183,8 +191,11 @@ class Clocks:
         return min(time_ms - ahead_ms, math.floor(slewed_ms) + 1)
 
     def resign(self, replica: ShardReplica, answers: Callable[[NodeId], bool], now_ms: float, turn: ReadyBuilder) -> None:
-        """Hand over a shard if this node's clock is too far from the median. The new leader's clock is close to it, so that
-        leadership does not move again for this reason. answers: whether a peer does; the clock of a silent one is still known.
+        """Transfer leadership of a shard if the local clock is too far from the median.
+
+        The chosen voter's clock is near the median, so leadership does not move again for the same reason.
+
+        answers: returns whether a peer is responsive. A known clock does not imply that.
         """
         if not self.off or not replica.serves:
             return

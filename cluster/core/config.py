@@ -1,4 +1,4 @@
-"""The intervals, timeouts and rates of a pump."""
+"""The intervals, timeouts and rate limits of the node core."""
 
 from __future__ import annotations
 
@@ -11,28 +11,33 @@ from cluster.placement.rules import PlacementRules
 from cluster.shard.model.files import HOLD_MS
 
 HEARTBEATS_MIN_PATIENT = 6
-"""If acknowledgements wait for the next round, a leader's knowledge of a follower is up to two rounds and two messages old. The
-election timeout must be at least this many heartbeats then.
+"""The minimum election timeout, in heartbeat intervals, at which acknowledgements may be delayed until the next round.
+
+With that delay, a leader's information about a follower can be two rounds and two messages old.
 """
 
 STEP_TIMEOUTS_MAX = 10
-"""A step may take this many election timeouts before the node counts as stuck. Loading a document of 250,000 rows takes two to
-five seconds, and the next leader would need as long for it.
+"""The number of election timeouts that one blocking step may take before the node counts as stuck.
+
+Loading a document of 250,000 rows takes two to five seconds, and a new leader would take just as long.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class CoreConfig:
-    """heartbeat_ms: time between two rounds of heartbeats.
-    election_timeout_ms: a node whose disk write takes longer than this gives up leadership.
-    step_slice_ms, apply_slice_ms: Raft and apply pause after this time, so that heartbeats and new messages are not delayed.
-    snapshot_bytes_per_second: limit for snapshots and history to all peers together. snapshot_chunk_bytes: size of one chunk.
-    placement: rules of automatic placement. None: replicas are placed only by hand.
-    archive: None: the cluster has no archive.
-    log_kept_ms: log entries that nobody needs are deleted after this time, at the latest after twice as long.
-    history_ms: commands that are older may be deleted from the history of their documents.
-    uploads_kept_ms: uploaded files that no document names are erased after this time.
-    ring_pause_ms: between two looks at what is due in one shard: a shard with a backlog leaves room for everybody else.
+    """The tunable settings of the node core.
+
+    heartbeat_ms: the interval between heartbeat rounds.
+    election_timeout_ms: the election timeout. A node also gives up leadership if a disk write takes longer.
+    step_slice_ms, apply_slice_ms: the time slices after which Raft and apply yield to heartbeats and new messages.
+    snapshot_bytes_per_second: the combined rate limit for sending snapshots and history to all peers.
+    snapshot_chunk_bytes: the size of one snapshot chunk.
+    placement: the rules for automatic placement, or None for manual placement only.
+    archive: the archive settings, or None if the cluster has no archive.
+    log_kept_ms: log entries that are no longer needed are deleted after between one and two times this period.
+    history_ms: the age after which commands may be deleted from a document's history.
+    uploads_kept_ms: the time after which an uploaded file that no document references is deleted.
+    ring_pause_ms: the minimum interval between two runs of a shard's due work, so that a backlog cannot starve other shards.
     """
 
     heartbeat_ms: float = 100.0
@@ -50,19 +55,19 @@ class CoreConfig:
 
     @property
     def step_ms_max(self) -> float:
-        """A node keeps its shards through one step of this length. After that it falls silent, and others take over."""
+        """The longest blocking step through which a node keeps its leaderships. After that, its heartbeats stop."""
         return STEP_TIMEOUTS_MAX * self.election_timeout_ms
 
     @property
     def hasty(self) -> bool:
-        """Whether every heartbeat must be acknowledged at once. If the election timeout is long enough, acknowledgements can
-        wait for the next round of the answering node.
-        """
+        """Whether the election timeout is so short that heartbeats must be acknowledged immediately, not with the next round."""
         return self.election_timeout_ms < HEARTBEATS_MIN_PATIENT * self.heartbeat_ms
 
     def beat_due_ms(self, due_ms: float, now_ms: float) -> float:
-        """When a round that is due at `due_ms` should leave, now that a peer's heartbeat came: at once, if it is due within
-        half an interval. So the rounds of all nodes soon happen together, and idle nodes wake each other less often. Half an
-        interval is enough: one of two nodes always hears the other within it.
+        """Return when to send the round that is due at `due_ms`, given that a peer's heartbeat has just arrived.
+
+        A round that is due within half an interval is sent immediately. This synchronizes the rounds of all nodes, so idle
+        nodes wake each other less often. Half an interval suffices, because of any two nodes, one always receives the other's
+        heartbeat within that window.
         """
         return now_ms if due_ms - now_ms <= self.heartbeat_ms / 2 else due_ms

@@ -1,9 +1,10 @@
-"""Decides whether a node survives an unexpected exception. docs/internals/exceptions.md has the rules.
+"""Fault containment: decides whether a node survives an unexpected exception. See docs/internals/exceptions.md.
 
-Work for one replica halts that replica (`cluster.core.replicas.failures`). Work for one client stream fails that stream
-(`Streams.fail`), and work for one peer resets its lane. Any other exception leaves the pump, and its owner ends the node.
+An exception during work for a replica halts that replica (`cluster.core.replicas.failures`). For a client stream, it fails the
+stream (`Streams.fail`), and for a peer, it resets the connection. Any other exception propagates out of the node core, and the
+driver stops the node.
 
-Invariant: after an exception in state that the whole node shares, the pump hands out nothing, even if a caller has caught it.
+Invariant: after an exception in node-wide state, the node core emits no more output, even if a caller caught the exception.
 """
 
 from __future__ import annotations
@@ -20,25 +21,27 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 WorkFor = Callable[["ShardReplica"], AbstractContextManager[None]]
-"""See `ReplicaFailures.work_for`."""
+"""The type of `ReplicaFailures.work_for`, which confines an unexpected exception to one replica."""
 
 
 class Reporter(Protocol):
-    """Tells operators of halts and of contained exceptions. It may raise the exception, which then ends the node."""
+    """Reports halted replicas and contained exceptions to operators. It may re-raise an exception to stop the node."""
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
-        """A replica has halted. error: the unexpected exception, if that is the cause."""
+        """Report a halted replica. `error` is the unexpected exception that caused the halt, if any."""
         ...
 
     def connection_failed(self, peer: NodeId | None, error: Exception) -> None:
-        """An unexpected exception has failed the connection to a peer, or a client stream if `peer` is None."""
+        """Report an unexpected exception that failed the connection to `peer`, or a client stream if `peer` is None."""
         ...
 
 
 class NodeWide:
-    """Marks a block that changes shared state, although it may run within the work for one replica or connection.
+    """A context manager for code that changes node-wide state, and whose exceptions must therefore not be contained.
 
-    error: the exception that has left such a block.
+    Such code may run in the middle of work for a single replica or connection.
+
+    error: the exception that escaped from such a block, if any.
     """
 
     def __init__(self) -> None:
@@ -53,14 +56,17 @@ class NodeWide:
 
 
 class Containment:
-    """reporter: None in simulations and tests, where an unexpected exception must end the run. Nothing is contained then."""
+    """Decides whether an unexpected exception can be confined to one replica or connection, or must stop the node.
+
+    reporter: receives contained exceptions. It is None in simulations and tests, where any unexpected exception ends the run.
+    """
 
     def __init__(self) -> None:
         self.reporter: Reporter | None = None
         self.node_wide = NodeWide()
 
     def admit(self, error: Exception) -> Reporter:
-        """Return the reporter for an exception that may be contained. Raise any other."""
+        """Return the reporter if `error` can be contained. Otherwise, re-raise it."""
         if self.reporter is None or self.node_wide.error is not None or isinstance(error, StorageError | StorageFull):
             raise error
         return self.reporter

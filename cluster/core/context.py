@@ -1,4 +1,4 @@
-"""What the parts of a pump share: built first, and given to each part that needs it."""
+"""The state that the components of the node core share. It is built first and passed to each component that needs it."""
 
 from __future__ import annotations
 
@@ -20,20 +20,24 @@ from cluster.shard.replica import ShardReplica
 
 @dataclass(frozen=True, slots=True)
 class CoreContext:
-    """One node's state that several parts of its pump read and change. Collections are changed in place and never replaced, so
-    a part may keep a reference to each one that it uses.
+    """The per-node state that several components of the node core read and modify.
+
+    Collections are mutated in place and never replaced, so a component may keep references to them.
 
     node: this node's name.
-    replicas: the replicas that run here.
-    peers: the cluster's other nodes. connected: the nodes that frames can be sent to. barred: nodes that were declared lost for
-        good; nothing is accepted from them (see `cluster.core.replicas.quorum_recovery`).
-    turn: collects everything that the parts want to write, send or answer.
-    slice: begins a slice of time, and returns what says whether it is over. A part that has more to do then goes on in the next
-        turn, so that messages and heartbeats come between. Takes another length than usual in milliseconds.
-    replica_changed: call it after every event that a replica handles outside of the turn's own steps: it updates whatever
-        depends on the replica's state, such as timers and the list of shards that this node leads.
-    work_for: enter it around all work for one replica, so that an unexpected exception halts only that replica. contain: the
-        same for callers that catch the exception themselves (see `cluster.core.replicas.failures`).
+    replicas: the local replicas.
+    peers: the other nodes of the cluster.
+    connected: the nodes to which frames can be sent.
+    barred: fenced nodes, which were declared permanently lost. Their frames are dropped (see
+    `cluster.core.replicas.quorum_recovery`).
+    turn: collects the writes, messages and responses of the current turn.
+    slice: starts a time slice, optionally with a length in milliseconds, and returns a function that reports whether it has
+    expired. A component then defers its remaining work to the next turn, so that messages and heartbeats are not delayed.
+    replica_changed: updates state that depends on a replica, such as timers and the list of led shards. Call it after every
+    event that a replica handles outside the turn's regular steps.
+    work_for: a context manager to wrap around all work for one replica, so that an unexpected exception halts only that
+    replica.
+    contain: the equivalent for callers that catch the exception themselves (see `cluster.core.replicas.failures`).
     """
 
     node: NodeId

@@ -1,6 +1,6 @@
-"""Encodes what one turn has for one peer into one frame, and decodes frames.
+"""Encoding and decoding of frames. A frame carries the messages of one turn for one peer.
 
-A frame is a msgpack list of tagged arrays. Types are checked while decoding: an invalid frame raises InvalidRequest.
+A frame is a msgpack list of tagged arrays. Decoding checks types, and raises InvalidRequest for an invalid frame.
 """
 
 from __future__ import annotations
@@ -15,11 +15,16 @@ from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, ForwardItem, 
 from cluster.shard.model.decoders import of_msgpack
 
 FRAME_BYTES_SPLIT = 16 * 1024 * 1024
-"""Larger frames are split. Transports limit the size of a frame, and a turn may have many large views for one peer."""
+"""Larger frames are split, because transports limit the frame size and one turn can produce many large views for a peer."""
 
 
 class UnreadableFrames(NamedTuple):
-    """Frames of one peer that did not decode. why: of the last one. last_ms: when that came."""
+    """Statistics on the frames from one peer that could not be decoded.
+
+    total: the number of such frames.
+    last_ms: when the latest one arrived.
+    why: its decoding error.
+    """
 
     total: int
     last_ms: float
@@ -37,7 +42,7 @@ def pack_liveness(messages: list[LivenessMessage]) -> bytes:
 
 
 def pack_raft(items: list[RaftLaneItem]) -> list[bytes]:
-    """One frame, or several in order when it would be larger than FRAME_BYTES_SPLIT."""
+    """Encode `items` as one frame, or as several ordered frames if it would exceed FRAME_BYTES_SPLIT."""
     frame = _encoder.encode(items)
     if len(frame) <= FRAME_BYTES_SPLIT:
         return [frame]
@@ -49,7 +54,7 @@ def pack_raft(items: list[RaftLaneItem]) -> list[bytes]:
 
 
 def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
-    """Split an item into two, in order. None for kinds that cannot be split; the size of each of those is limited elsewhere."""
+    """Split an item into two ordered halves. Returns None for an indivisible item, whose size is bounded elsewhere."""
     if isinstance(item, ForwardItem) and len(item.operations) > 1:
         middle = len(item.operations) // 2
         return (
@@ -72,7 +77,7 @@ def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
 
 
 def pack_bulk(items: list[BulkLaneItem]) -> list[bytes]:
-    """One frame, or several in order when it would be larger than FRAME_BYTES_SPLIT."""
+    """Encode `items` as one frame, or as several ordered frames if it would exceed FRAME_BYTES_SPLIT."""
     frame = _encoder.encode(items)
     if len(frame) <= FRAME_BYTES_SPLIT or len(items) == 1:
         return [frame]

@@ -1,6 +1,6 @@
-"""Receives the heartbeats of peers: checks that each peer is the node that its name says, and passes on what it reports.
+"""Receives heartbeats, verifies each sender's identity, and dispatches the information that they carry.
 
-What a heartbeat means for the groups of two nodes is in `cluster.core.liveness`.
+`cluster.core.liveness` defines what a heartbeat means for the Raft groups that two nodes share.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from cluster.shard.replica import ShardReplica
 
 
 class Heartbeats:
-    """stores: the store id of each peer that this node has met. It names the peer's data directory."""
+    """The handler for incoming heartbeats and heartbeat replies, which also verifies the identity of their senders.
+
+    stores: the store ID of each known peer, which identifies its data directory.
+    """
 
     def __init__(
         self,
@@ -44,18 +47,20 @@ class Heartbeats:
         self._stores = stores
         self._config = config
         self.due_ms = now_ms
-        """When this node's next round of heartbeats leaves."""
+        """When this node's next heartbeat round is due."""
         self.fenced = ""
-        """Why this node must stop; empty while it may run."""
+        """The reason why this node must stop, or empty."""
         self.identified: set[NodeId] = set()
-        """Peers that have named the data directory known here, since their connection last broke. Until then their Raft
-        messages are dropped, which Raft repairs: a wiped node must not vote before it is fenced (trap 11).
+        """Peers that have presented the expected store ID since their last disconnect.
+
+        Raft messages from other peers are dropped, which Raft tolerates. This keeps a wiped node from voting before it is
+        fenced (trap 11).
         """
         self.lacking_code: set[NodeId] = set()
-        """Peers whose last heartbeat said that they still fetch code."""
+        """Peers whose latest heartbeat reported that they are still fetching code."""
 
     def on_frame(self, node: NodeId, frame: bytes, now_ms: float) -> None:
-        """A frame on a peer's liveness lane. Raises InvalidRequest for garbage."""
+        """Handle a frame from a peer's liveness connection. Raises InvalidRequest if it is malformed."""
         for message in frames.unpack_liveness(frame):
             if isinstance(message, Fenced):
                 self.fenced = message.why(node, self._node)
@@ -71,8 +76,9 @@ class Heartbeats:
                 self._on_reply(node, message, now_ms)
 
     def _known_store(self, node: NodeId, store_id: bytes) -> bool:
-        """Whether a peer has the data directory that it had before. A wiped node under an old name is a new node: its votes and
-        acknowledgements are not those of the old one (trap 11).
+        """Return whether a peer still has the same data directory, and record the store ID on first contact.
+
+        A wiped node that reuses its name is a new node, which does not inherit the old votes and acknowledgements (trap 11).
         """
         known = self._stores.get(node)
         if known is None:
@@ -108,7 +114,7 @@ class Heartbeats:
                     self._confirm_reads(self._replicas[shard], node, now_ms)
 
     def _confirm_reads(self, replica: ShardReplica, node: NodeId, now_ms: float) -> None:
-        """A leader's reads wait until a quorum has acknowledged a round that was sent after they arrived."""
+        """Pass a peer's acknowledgement to a leader. A read waits until a quorum acknowledges a round sent after it arrived."""
         peer = replica.members.replica_on(node)
         if peer is None or not replica.leads:
             return

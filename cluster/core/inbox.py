@@ -1,10 +1,11 @@
-"""Decodes the frames of peers on the Raft and bulk lanes, and gives each item to the part that handles it.
+"""Decodes frames from the Raft and bulk connections, and dispatches each item to its handler.
 
-The table in `Inbox` has a row for each type of item. A new type needs its struct in the union of its lane (`RaftLaneItem` or
-`BulkLaneItem`), and a row here.
+The dispatch table in `Inbox` has one row per item type. To add a type, add a row, and add its struct to `RaftLaneItem` or
+`BulkLaneItem`.
 
-Peers run the same code, but their frames are not trusted. An invalid item (garbage, a document of another shard, a number out
-of range) is counted or refused. It never ends the node. What an unexpected exception costs depends on the row's `Scope`.
+Peers run the same code, but their frames are not trusted. An invalid item (malformed, for a document of another shard, or with
+a number out of range) is counted or rejected, and never stops the node. The row's `Scope` determines the effect of an
+unexpected exception.
 """
 
 from __future__ import annotations
@@ -104,29 +105,30 @@ _KINDS = frozenset(Kind)
 
 
 _USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem))
-"""These concern replicas and client streams only."""
+"""Item types that affect only replicas and client streams, and so do not wake background tasks."""
 
 
 class Scope(Enum):
-    """The state that a handler may change, and that an unexpected exception in it leaves unknown."""
+    """The state that an item's handler may modify, and that an unexpected exception may therefore leave inconsistent."""
 
     REPLICA = auto()
-    """That of the item's shard. The replica halts."""
+    """The local replica of the item's shard. An exception halts the replica."""
     PEER = auto()
-    """Only what is in flight with the sender. The lane is reset."""
+    """Only the traffic in flight with the sender. An exception resets the connection."""
     NODE = auto()
-    """State that all shards share. The node ends."""
+    """State that all shards share. An exception stops the node."""
 
 
 REPLICA, PEER, NODE = Scope
 
 
 class Row(NamedTuple):
-    """How items of one type are handled: first `check`, then `handle`.
+    """An entry in the dispatch table, which defines how items of one type are validated and handled.
 
-    identified: whether the identity of their sender must have been checked (see `cluster.core.heartbeats`). If it was not, they
-        are ignored: a wiped node must not speak for the replicas that it had.
-    check: raises InvalidRequest for numbers out of range. None if no number does harm, or if `handle` checks the item.
+    identified: whether items are ignored until the sender's identity is verified (see `cluster.core.heartbeats`), so that a
+    wiped node cannot act for its former replicas.
+    check: runs before `handle`, and raises InvalidRequest for values out of range. None if all values are harmless or if
+    `handle` validates the item.
     """
 
     handle: Callable[[NodeId, Any, float], None]
@@ -136,9 +138,10 @@ class Row(NamedTuple):
 
 
 class Inbox:
-    """Handles the frames of all peers on the Raft and bulk lanes. identified: the peers whose identity was checked.
+    """The dispatcher for frames that peers send on the Raft and bulk connections.
 
-    fail_peer: resets a peer's lane after an unexpected exception.
+    identified: the peers whose identity has been verified.
+    fail_peer: resets a connection to a peer after an unexpected exception.
     """
 
     def __init__(
@@ -166,7 +169,7 @@ class Inbox:
         fail_peer: Callable[[NodeId, Lane, Exception, float], None],
     ) -> None:
         self.entries_bytes = 0
-        """How much of the entries that its shards need this node still takes, while it has no room. Set by the pump's owner."""
+        """The remaining budget of bytes for essential entries while the disk is full. The node core's driver sets it."""
         self.rows: Mapping[type, Row] = {
             # Between the replicas of a shard.
             RaftItem: Row(self._on_message, REPLICA, identified=True, check=check_message),
@@ -178,14 +181,14 @@ class Inbox:
             HaltQuery: Row(halts.on_query, REPLICA, identified=True, check=check_halt),
             AbortQuery: Row(aborts.on_query, REPLICA, identified=True, check=check_abort),
             AbortReply: Row(aborts.on_reply, REPLICA, identified=True),
-            # Its numbers are only compared with those of the halt here.
+            # No check: its numbers are only compared with those of the local halt.
             HaltReply: Row(halts.on_reply, REPLICA, identified=True),
-            # About the replicas that a node has, lacks or should have.
+            # Replica lifecycle and placement.
             AbsentItem: Row(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
             InquiryItem: Row(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
             InviteItem: Row(lifecycle.on_invite, NODE, identified=True, check=check_placed),
             RemovedItem: Row(lifecycle.on_removed, NODE, identified=True, check=check_removed),
-            # Its numbers are only compared with those of replicas here.
+            # No check: its numbers are only compared with those of local replicas.
             LossItem: Row(lost_logs.on_loss, NODE, identified=True),
             LostItem: Row(lost_logs.on_lost, NODE, identified=True, check=check_placed),
             ReportItem: Row(placement.on_item, NODE, identified=True, check=check_report),
@@ -195,7 +198,7 @@ class Inbox:
             HoldRequest: Row(files.quorum.on_request, NODE, identified=True, check=check_hold),
             HoldQuery: Row(files.quorum.on_query, NODE, identified=True),
             HoldReply: Row(files.quorum.on_reply, NODE, identified=True, check=check_hold),
-            # Its number is only compared with the time.
+            # No check: its number is only compared with the current time.
             HoldOverdue: Row(files.reconciler.on_overdue, NODE, identified=True),
             FilesQuery: Row(files.catch_up.on_query, NODE, identified=True),
             FilesReply: Row(files.catch_up.on_reply, NODE, identified=True),
@@ -210,7 +213,7 @@ class Inbox:
             ResetItem: Row(self._on_reset, NODE, identified=False),
             ReachRequest: Row(routes.unreachable_leaders.on_item, PEER, identified=True),
             ReachReply: Row(routes.unreachable_leaders.on_item, NODE, identified=True),
-            # Decisions of the system shard, and deployed code.
+            # Cluster metadata and deployed code.
             MetadataRequest: Row(metadata_sync.on_request, PEER, identified=False),
             MetadataReply: Row(metadata_sync.on_reply, NODE, identified=True),
             BundleRequest: Row(self._on_bundle_request, PEER, identified=False),
@@ -234,7 +237,7 @@ class Inbox:
         self._fail_peer = fail_peer
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
-        """Handle a RAFT or BULK frame. Returns how many of its items were invalid."""
+        """Handle a RAFT or BULK frame. Returns the number of invalid items in it."""
         garbage, schedule, turn = 0, self._context.schedule, self._context.turn
         for item in frames.unpack_raft(frame) if lane is Lane.RAFT else frames.unpack_bulk(frame):
             handle, scope, identified, check = self.rows[type(item)]
@@ -261,7 +264,7 @@ class Inbox:
         return garbage
 
     def _replica_of(self, item: Any) -> ShardReplica | None:
-        """The replica here of the shard that an item of the scope REPLICA is about."""
+        """Return the local replica to which an item with scope REPLICA refers."""
         return self._context.replicas.get(item.command.shard if isinstance(item, AbortQuery | AbortReply) else item.shard)
 
     def _on_message(self, node: NodeId, item: RaftItem, now_ms: float) -> None:
@@ -278,7 +281,7 @@ class Inbox:
             if not replica.members.admits(item.sender, node):
                 if item.sender not in replica.raft.configuration.learners:
                     return
-                replica.members.disown(item.sender)  # `removal_of` has answered if its place were known to be committed
+                replica.members.disown(item.sender)  # not known to be committed, or `removal_of` would have matched
         message = item.message
         if (
             replica.health.no_room
@@ -286,7 +289,7 @@ class Inbox:
             and message.runs
             and not self._has_room(replica, message)
         ):
-            return  # as if it were lost: the leader sends it again, and mostly commits without this replica
+            return  # treated as lost: the leader retransmits, and can usually commit without this replica
         if self._traces.logged and isinstance(message, AppendEntriesReply) and not message.rejected:
             self._traces.stored(item.shard, message.term, message.index, node)
         replica.receive(item.sender, node, message)
@@ -294,10 +297,11 @@ class Inbox:
             context.schedule.ready[replica.id] = None
 
     def _has_room(self, replica: ShardReplica, message: AppendEntries) -> bool:
-        """Whether a node without room takes these entries nevertheless.
+        """Return whether to accept these entries even though the disk is full.
 
-        A new leader answers reads when its first entry is committed. That one is empty. Others are taken if the shard needs
-        them, and not so many that they take the room of votes. Configurations count like votes: they are as small and as rare.
+        Empty entries are always accepted, because a new leader serves reads only after its first, empty entry commits. Other
+        entries are accepted if the shard cannot commit without them, within a budget that leaves space for votes. Configuration
+        entries are as small and rare as votes, so they do not count against the budget.
         """
         if not any(any(run.payloads) for run in message.runs):
             return True
@@ -320,7 +324,7 @@ class Inbox:
         self._context.replica_changed(replica, now_ms)
 
     def _on_comparison(self, node: NodeId, item: AppliedItem | HealedItem | DivergenceItem, now_ms: float) -> None:
-        """Handle a message from a replica that compares documents with the one here."""
+        """Handle a divergence detection message from another replica."""
         replica = self._context.replicas.get(item.shard)
         if replica is None or item.receiver != replica.replica or not replica.members.names(item.sender, node):
             return
@@ -354,12 +358,12 @@ class Inbox:
             try:
                 check_forwarded(operation, item.shard, self._context.router)
                 if silent and operation.kind == Kind.WATCH:
-                    raise silent_gateway()  # its silence was noticed before, so nothing would end this watch
+                    raise silent_gateway()  # the node is already marked silent, so nothing would ever close this watch
             except ClusterError as error:
                 self._context.turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
             else:
                 if not operation.stays or node in self._context.connected:
-                    sound.append(operation)  # the gateway opens a watch again when the connection is back
+                    sound.append(operation)  # the gateway reopens dropped watches after it reconnects
         if sound and sound[0].kind == Kind.CONTROL:
             sound = self._control.arrived(stream, sound)
         if item.traces:
@@ -379,7 +383,7 @@ class Inbox:
         self._context.schedule.close_stream(self._context.replicas, (node, item.stream))
 
     def _on_reset(self, node: NodeId, item: ResetItem, now_ms: float) -> None:
-        """A peer's answers to this node's streams may be lost. The peer has closed its own watches here."""
+        """Handle a peer's notice that its responses to local streams may be lost, and that it has closed its watches here."""
         self._streams.node_lost(node, now_ms)
         self._context.schedule.close_node(self._context.replicas, node)
 
@@ -398,7 +402,7 @@ def check_numbers(numbers: Sequence[int], highest: int = NUMBER_MAX) -> None:
 
 
 def check_message(item: RaftItem) -> None:
-    """Check the numbers of a Raft message. Raft itself checks everything else."""
+    """Check that the numbers in a Raft message are in range. Raft validates everything else."""
     message = item.message
     if isinstance(message, AppendEntries):
         numbers: list[int] = [message.term, message.previous_index, message.previous_term, message.commit]
@@ -410,18 +414,18 @@ def check_message(item: RaftItem) -> None:
         if message.meta.term > message.term:
             raise InvalidRequest("a snapshot is of its leader's term or an earlier one")
     else:
-        check_numbers(astuple(message))  # the others have only numbers and flags
+        check_numbers(astuple(message))  # the remaining types contain only numbers and flags
 
 
 def check_halt(item: HaltQuery) -> None:
-    """Check which command is meant."""
+    """Validate the fields that identify the command."""
     check_numbers([item.index, item.term, item.offset])
     check_space(item.space)
     check_key(item.key)
 
 
 def check_abort(item: AbortQuery) -> None:
-    """Check which command is meant, and the cause that a promise stores."""
+    """Validate the command's identity and the abort cause, which is persisted with the promise."""
     check_halt(item.command)
     cause = item.cause
     if cause.limit not in BudgetExceeded.ABORTS or max(len(cause.where), len(cause.source)) > TEXT_CHARACTERS_MAX:
@@ -429,7 +433,7 @@ def check_abort(item: AbortQuery) -> None:
 
 
 def check_hold(item: HoldRequest | HoldReply) -> None:
-    """Check the promise that is asked for, or given."""
+    """Validate the hold that is requested or granted."""
     hold = item.hold
     if hold is None:
         return
@@ -441,13 +445,13 @@ def check_hold(item: HoldRequest | HoldReply) -> None:
 
 
 def check_file(item: FileArchived) -> None:
-    """Check which file is meant."""
+    """Validate the file's hash."""
     if not is_blob_hash(item.hash):
         raise InvalidRequest("there is no such large file")
 
 
 def check_part(item: PartRequest | PartReply) -> None:
-    """Check which part is meant."""
+    """Validate the file's hash and the chunk number."""
     if not is_blob_hash(item.hash) or not 0 <= item.number < part_count(FILE_BYTES_MAX):
         raise InvalidRequest("there is no such part of a large file")
 
@@ -463,7 +467,7 @@ def check_removed(item: RemovedItem) -> None:
 
 
 def check_placed(item: InviteItem | LostItem) -> None:
-    """Check whether there can be such a shard. Its replicas must be left out. The system shard owns no interval."""
+    """Validate the item's shard descriptor. It must list no replicas, and the system shard must have an empty hash range."""
     check_replica(item)
     shard = item.shard
     check_numbers([shard.epoch, shard.configured, item.term])
@@ -494,14 +498,14 @@ def check_report(item: ReportItem) -> None:
 
 
 def check_forwarded(operation: Operation, shard: int, router: Router) -> None:
-    """Check whether a gateway of this cluster could have sent this to `shard`. Raises StaleRoute if its map may be older."""
+    """Check that a gateway could have sent this operation to `shard`. Raises StaleRoute if its shard map may be stale."""
     if operation.kind not in _KINDS:
         raise InvalidRequest(f"there is no operation of kind {operation.kind}")
     check_space(operation.space)
     if max(operation.sequence, operation.acked_through, operation.epoch, operation.index) > NUMBER_MAX:
         raise InvalidRequest(f"numbers of an operation are at most {NUMBER_MAX}")
     if operation.kind in (Kind.LIST, Kind.QUERY, Kind.CONTROL, Kind.WORK):
-        return  # for a whole shard, not for a document
+        return  # these address a whole shard, not a document
     check_key(operation.key)
     if router.shard_of(operation.space, operation.key) != shard:
         raise StaleRoute(
@@ -512,8 +516,8 @@ def check_forwarded(operation: Operation, shard: int, router: Router) -> None:
 
 
 def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
-    """Check numbers, and whether the documents are in the shard."""
-    documents: list[tuple[str, str, int]] = []  # with their epochs
+    """Check that the item's numbers are in range and that its documents belong to the shard."""
+    documents: list[tuple[str, str, int]] = []  # space, key and epoch
     numbers: list[int] = []
     if isinstance(item, CompareRequest):
         documents = [(mark.space, mark.key, mark.epoch) for mark in item.marks]

@@ -1,4 +1,4 @@
-"""The three kinds of traffic between two nodes, each with a connection of its own so that none waits behind another."""
+"""The three traffic classes between two nodes. Each has its own connection, to avoid head-of-line blocking."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import enum
 
 
 class Lane(enum.IntEnum):
-    """LIVENESS: heartbeats. RAFT: log traffic and forwarded operations. BULK: snapshots and bundles. Stable numbers: on
-    the wire.
+    """A traffic class between two nodes, with its own connection. The values are part of the wire format.
+
+    LIVENESS: heartbeats.
+    RAFT: log replication and forwarded operations.
+    BULK: snapshots and bundles.
     """
 
     LIVENESS = 0

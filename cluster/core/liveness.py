@@ -1,15 +1,14 @@
-"""Decides which leaders are alive, by heartbeats between nodes that replace those of all their Raft groups.
+"""Leader failure detection with node-level heartbeats, which replace the heartbeats of individual Raft groups.
 
-In each round a node sends one heartbeat to every peer. It has the node's boot generation, the number of the round, and a digest
-of the list of groups that the node leads, each with its term. The list itself is sent only when it changed or the peer lacks
-it.
+In each round, a node sends one heartbeat to every peer. It carries the node's boot generation, the round number, and a digest
+of its leader list: the groups that it leads, with their terms. The list itself is sent only if it has changed or the peer does
+not have it.
 
-A follower believes that its group's leader is alive only while the newest process on the leader's node lists the group with the
-follower's own term. The answer to a heartbeat names exceptions: the listed groups in which the answering node has a higher
-durable term.
+A follower considers its leader alive only while the latest process on the leader's node lists the group with the follower's
+term. A heartbeat reply names exceptions: the listed groups in which the replying node has a higher durable term.
 
-For a group's CheckQuorum and ReadIndex, an acknowledged round counts from the time when it was sent, and only if the group was
-on the list with that term by then (compare CockroachDB's store liveness; traps 20, 21, 37, 53).
+For CheckQuorum and ReadIndex, an acknowledged round counts from its send time, and only if it already listed the group with
+that term (compare CockroachDB's store liveness; traps 20, 21, 37, 53).
 """
 
 from __future__ import annotations
@@ -30,30 +29,33 @@ from cluster.shard.members import Members
 NEVER = float("-inf")
 
 ROUNDS_KEPT = 64
-"""The send times of at least this many rounds are kept, and of all that left within the longest standstill: reads may begin
-thousands of rounds a second. An answer to an older round is ignored.
+"""The minimum number of rounds whose send times are retained. Replies to rounds that are no longer retained are ignored.
+
+All rounds within the longest tolerated stall are retained as well, because reads can start thousands of rounds per second.
 """
 
 LISTED_PER_MS = 100
-"""A changed list is sent again after one millisecond for this many entries, at the earliest."""
+"""The rate limit for resending a changed leader list, in list entries per millisecond."""
 
 STANDSTILL_MS_MAX = 10_000.0
-"""At most this much time in which this node stood still is no silence of its peers, where nothing else is configured."""
+"""The default limit on how much local stall time is discounted when measuring a peer's silence."""
 
 ROUND_BITS = 32
-"""The first round of a process is (boot generation << 32) + 1, so an answer to an earlier process never counts for this one."""
+"""A process starts at round (boot generation << 32) + 1, so replies to an earlier process never count for a later one."""
 
 Led = tuple[tuple[ShardId, Term], ...]
-"""The groups that a node leads, each with its term."""
+"""A leader list: the groups that a node leads, each with its term."""
 
 
 class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
-    """A node is here, and leads these shards in these terms.
+    """A node-level heartbeat, which shows that the sender is alive and lists the shards that it leads.
 
-    store_id: names the sender's data directory. digest: of the list `led`, which is None if the receiver should have it.
-    urgent: a read waits for the acknowledgement. Otherwise it may leave with the receiver's own next round.
-    decided: the version of the system shard's decisions that the sender knows.
-    lacks_code: a peer may have code that the sender should have, and has not fetched yet.
+    store_id: identifies the sender's data directory.
+    digest: the digest of the leader list.
+    led: the leader list, or None if the receiver should already have it.
+    urgent: whether a read is waiting for the reply. If not, the receiver may delay the reply until its own next round.
+    decided: the version of the sender's cluster metadata.
+    lacks_code: whether the sender is missing code that it may still be able to fetch from a peer.
     """
 
     generation: int
@@ -67,13 +69,13 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
 
 
 class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
-    """Acknowledges a round. The sender of this answer is "the answering node" below.
+    """The acknowledgement of a heartbeat round.
 
-    list_needed: the answering node does not have the list with the heartbeat's digest.
-    exceptions: groups of the list in which the answering node has a higher durable term.
-    promise_ms: for this long the answering node votes for no other leader in the groups of the list. 0 without leases.
-    wall_ms: the wall clock of the answering node; 0 if unknown.
-    cluster_ms: its cluster time, if that is ahead of the clocks; else 0.
+    list_needed: whether the replying node is missing the leader list that matches the heartbeat's digest.
+    exceptions: the listed groups in which the replying node has a higher durable term.
+    promise_ms: how long the replying node will not vote for another leader in the listed groups, or 0 without leases.
+    wall_ms: the replying node's wall clock, or 0 if unknown.
+    cluster_ms: its cluster time if that is ahead of the wall clocks, or 0.
     """
 
     generation: int
@@ -87,16 +89,17 @@ class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
 
 
 class Fenced(Struct, frozen=True, array_like=True, tag=3):
-    """Tells the receiver that it must stop.
+    """A message that orders the receiving node to stop because its identity is no longer valid.
 
-    known_store_id: the sender knows another data directory under the receiver's name, so the receiver is a new node and must
-        not use the old identity. Empty: the receiver was declared lost for good, and its shards were recovered without it.
+    known_store_id: the store ID that the sender has on record for the receiver's name. The receiver has a different data
+    directory, so it is a new node and must not use that name. Empty if the receiver was instead declared permanently lost and
+    its shards were recovered without it.
     """
 
     known_store_id: bytes
 
     def why(self, teller: NodeId, node: NodeId) -> str:
-        """The error message for `node`, which must stop."""
+        """Return the error message for the fenced `node`. `teller` is the peer that sent this message."""
         if self.known_store_id:
             return (
                 f"{teller} knows another data directory under the name {node}: this one must not use its identity; "
@@ -113,7 +116,7 @@ LivenessMessage = Heartbeat | HeartbeatReply | Fenced
 
 
 class Repeatable(NamedTuple):
-    """The newest round of heartbeats, to be sent again to the same peers. They have its list already."""
+    """The latest heartbeat round, in a form that can be resent during a stall to peers that already have its leader list."""
 
     peers: tuple[NodeId, ...]
     beat: Heartbeat
@@ -125,12 +128,11 @@ def digest_of(led: Led) -> bytes:
 
 @dataclass(slots=True)
 class News:
-    """Changes that a quiescent group may have to react to.
+    """Liveness changes to which a quiescent Raft group may have to react.
 
-    nodes: peers that fell silent, stopped acknowledging, came back, or were restarted.
-    restarted: those of `nodes` that run a new process. It has forgotten everything that was not durable.
-    shards: groups that a peer removed from its list, that became an exception in a peer's answers, or that this node removed
-        from its own list.
+    nodes: peers that became silent, stopped acknowledging, recovered or restarted.
+    restarted: the subset of `nodes` that restarted, and thus lost all volatile state.
+    shards: groups that a peer or this node removed from its leader list, or that became an exception in a peer's replies.
     """
 
     nodes: set[NodeId] = field(default_factory=set)
@@ -139,25 +141,28 @@ class News:
 
 
 class _Peer:
-    """What a node knows about one peer.
+    """The liveness state that a node keeps for one peer.
 
-    The peer's heartbeats, and this node's answers:
+    For the peer's heartbeats and this node's replies:
 
-    heard: whether a heartbeat came within the last election timeout. heard_ms: when the last one came.
-    awaited_ms: when the peer was connected without being heard. It counts only until the first heartbeat.
-    led, digest: the peer's list, while it is valid.
-    listed: the newest list that came, even if a newer one is on its way and this one is no longer valid.
-    denied: the exceptions in this node's answers. denied_at: the digest and the version of terms that they were computed from.
-    promised: for each group that the peer no longer lists, the term and the time of the last promise to the peer.
-    round: of the last heartbeat. repeated_ms: when a heartbeat last came again: the peer was in a long step then.
+    heard: whether a heartbeat arrived within the last election timeout.
+    heard_ms: when the latest heartbeat arrived.
+    awaited_ms: when the peer connected. It applies only until the first heartbeat arrives.
+    led, digest: the peer's leader list and its digest, while the list is valid.
+    listed: the latest list received, even if it is no longer valid because a newer one is in flight.
+    denied: the exceptions in this node's replies.
+    denied_at: the digest and the version of the local terms from which `denied` was computed.
+    promised: for each group that the peer no longer lists, the term and time of the last lease promise to the peer.
+    round: the round of the latest heartbeat.
+    repeated_ms: when a repeated heartbeat last arrived, which indicates that the peer was stalled.
 
-    This node's heartbeats, and the peer's answers:
+    For this node's heartbeats and the peer's replies:
 
     sent_list: the digest of the list that was last sent to the peer.
-    asked_ms: when the first heartbeat left since its last answer, however late that was. Set while it is heard and not deaf.
+    asked_ms: when the first heartbeat after the peer's last reply, however late, was sent. Set only while `responds` is true.
     acking: whether the peer acknowledged a round within the last election timeout.
-    acked: the newest acknowledged round, and when that was sent. promise_ms: the promise in that answer.
-    exceptions: the exceptions in that answer.
+    acked: the latest acknowledged round and its send time.
+    promise_ms, exceptions: the lease promise and the exceptions in that acknowledgement.
     """
 
     __slots__ = (
@@ -203,11 +208,11 @@ class _Peer:
 
     @property
     def contact_ms(self) -> float:
-        """From when its silence counts. Infinite if it is silent already, or no heartbeat is expected."""
+        """The time from which the peer's silence is measured. Infinite if it is already silent or no heartbeat is expected."""
         return self.heard_ms if self.heard else self.awaited_ms
 
     def forget_list(self, *, promised: bool) -> None:
-        """Make the list invalid, also if a late heartbeat has its digest again. Promises for its groups stay valid."""
+        """Invalidate the leader list, even for a late heartbeat with the same digest. Lease promises remain valid."""
         if promised:
             for shard, term in self.led.items():
                 self.promised[shard] = (term, self.heard_ms)
@@ -216,11 +221,11 @@ class _Peer:
 
 
 class NodeLiveness:
-    """What one node knows about its peers, and what it tells them about itself.
+    """A node's failure detector, which tracks the heartbeats of its peers and builds its own heartbeats and replies.
 
-    promise_ms: with leases, the shortest election timeout of this node's replicas. Every acknowledgement promises not to vote
-        for another leader for this long. 0 without leases.
-    standstill_ms_max: see `stood_still`.
+    promise_ms: the shortest election timeout of the local replicas, or 0 without leases. Each acknowledgement promises not to
+    vote for another leader for this long.
+    standstill_ms_max: the limit on discounted stall time. See `stood_still`.
     """
 
     def __init__(
@@ -245,56 +250,54 @@ class NodeLiveness:
         self._terms: dict[ShardId, Term] = {}
         """This node's term in each group."""
         self._floors: dict[ShardId, Term] = {}
-        """Lowest terms of leaders that this node vouches for, where that does not depend on its replica."""
+        """For each group, the lowest leader term that this node acknowledges, independently of any local replica."""
         self._refused: set[ShardId] = set()
         self.excepts_unknown = False
-        """Whether groups without a known term are exceptions too. A node that lost its store may have had a term there."""
+        """Whether groups with no known term are also exceptions. A node that lost its store may have had a term in them."""
         self._terms_version = 0
-        """Grows whenever the exceptions in this node's answers may change."""
+        """Incremented whenever the exceptions in this node's replies may change."""
         self.silent: set[NodeId] = set()
-        """Peers that were heard or connected earlier, and not heard within the last election timeout."""
+        """Previously live or connected peers that have sent no heartbeat within the last election timeout."""
         self.deaf: set[NodeId] = set()
-        """Peers that were heard, and have answered no heartbeat for an election timeout. Nothing may arrive there."""
+        """Peers that sent heartbeats but have not replied to any for an election timeout, as in a one-way partition."""
         self.silence_due_ms = float("inf")
-        """When `find_silent` or `find_deaf` will find a peer if nothing more is heard from it. Updated once a round."""
+        """When `find_silent` or `find_deaf` will next report a peer if nothing arrives. Updated once per round."""
         self._news = News()
         self.round = generation << ROUND_BITS
-        """The newest round of heartbeats."""
+        """The number of the latest heartbeat round."""
         self._rounds: deque[float] = deque()
-        """When the newest rounds left."""
+        """The send times of the latest rounds."""
         self.repeatable: Repeatable | None = None
-        """What to send while this node is in a long step. Replaced as a whole, so another thread can read it at any time."""
+        """The heartbeat to resend during a stall. It is replaced atomically, so another thread can read it at any time."""
         self.standstill_ms_max = standstill_ms_max
         self._standstills: list[tuple[float, float]] = []
         self.decided = 0
-        """The version of the system shard's decisions that this node knows."""
+        """The version of this node's cluster metadata."""
         self.lacks_code = False
-        """See Heartbeat."""
+        """Whether this node is missing code that it may still be able to fetch from a peer."""
 
-    # -- what this node leads ----------------------------------------------------------------------------------------
+    # -- local leaderships and terms ---------------------------------------------------------------------------------
 
     def list_due_ms(self, now_ms: float) -> float:
-        """When the round should leave that lists a newly led group. Now, unless the last round was just before: a long list is
-        expensive to send.
-        """
+        """Return when to send the round that announces a new leadership: now, unless the rate limit for long lists delays it."""
         if not self._rounds:
             return now_ms
         return max(now_ms, self._rounds[-1] + len(self._led) / LISTED_PER_MS)
 
     @property
     def led_count(self) -> int:
-        """How many shards this node leads."""
+        """The number of shards that this node leads."""
         return len(self._led)
 
     def lead(self, shard: ShardId, term: Term) -> None:
-        """Put a group on the list, from the next round on."""
+        """Add a group to the leader list, starting with the next round."""
         known = self._led.get(shard)
         if known is None or known[0] != term:
             self._led[shard] = (term, self.round + 1)
             self._list_current = False
 
     def delist(self, shard: ShardId) -> None:
-        """Take a group off the list. This node no longer leads it, or is not fit to lead it (its disk hangs, for example)."""
+        """Remove a group from the leader list, because this node no longer leads it or is unfit to, as with a hung disk."""
         if self._led.pop(shard, None) is not None:
             self._list_current = False
             self._news.shards.add(shard)
@@ -307,18 +310,18 @@ class NodeLiveness:
             self._terms_version += 1
 
     def floor_term(self, shard: ShardId, term: Term) -> None:
-        """Answer leaders of lower terms with an exception from now on, whether or not this node has a replica of the group."""
+        """From now on, reply to leaders of lower terms with an exception, even if this node has no replica of the group."""
         if term:  # saves memory: thousands of groups have no floor
             self._floors[shard] = term
         self.note_term(shard, max(term, self._terms.get(shard, term)))
 
     def refuse(self, shard: ShardId) -> None:
-        """Answer every leader of a group with an exception, because this node's replica lost its log and its promises."""
+        """Reply to every leader of a group with an exception, because the local replica lost its log and its promises."""
         self._refused.add(shard)
         self._terms_version += 1
 
     def accept(self, shard: ShardId) -> None:
-        """End `refuse`: a new replica of the group votes on this node, or the lost one was removed for good."""
+        """Undo `refuse`, because a new local replica has become a voter or the lost one was permanently removed."""
         self._refused.discard(shard)
         self._terms_version += 1
 
@@ -334,7 +337,7 @@ class NodeLiveness:
     # -- rounds ------------------------------------------------------------------------------------------------------
 
     def begin_round(self, peers: list[NodeId], now_ms: float, *, urgent: bool = False) -> list[tuple[NodeId, Heartbeat]]:
-        """One heartbeat for each of `peers`. urgent: a read waits for the acknowledgement."""
+        """Start a round and return one heartbeat per peer. `urgent` means that a read is waiting for the replies."""
         if not self._list_current:
             self._relist()
         self.round += 1
@@ -360,20 +363,22 @@ class NodeLiveness:
         return beats
 
     def stood_still(self, began_ms: float, ended_ms: float) -> None:
-        """This node was in one long step and read nothing meanwhile, so it cannot know who was silent. This time counts as
-        silence of no peer, up to `standstill_ms_max` altogether. It prolongs no lease and confirms no read.
+        """Record a local stall, during which this node read no input and so could not observe its peers.
+
+        Stall time does not count as silence of any peer, up to a total of `standstill_ms_max`. It never extends a lease or
+        confirms a read.
         """
         self._standstills.append((began_ms, ended_ms))
 
     def _count_from_ms(self, contact_ms: float) -> float:
-        """From when the silence since a contact counts: later than the contact by the time in which this node stood still."""
+        """Return the time from which silence is measured: `contact_ms` plus the local stall time since then."""
         if not self._standstills or self._standstills[-1][1] <= contact_ms:
             return contact_ms
         still_ms = sum([ended - max(began, contact_ms) for began, ended in self._standstills if ended > contact_ms])
         return contact_ms + min(still_ms, self.standstill_ms_max)
 
     def _answers_due_from_ms(self, peer: _Peer, acked_ms: float) -> float:
-        """From when it counts that a peer acknowledges nothing. While it is in a long step, it cannot."""
+        """Return the time from which a peer's missing acknowledgements are measured, allowing for stalls on either side."""
         from_ms = self._count_from_ms(acked_ms)
         if peer.repeated_ms <= from_ms:
             return from_ms
@@ -382,9 +387,7 @@ class NodeLiveness:
     def on_heartbeat(
         self, node: NodeId, beat: Heartbeat, now_ms: float, wall_ms: int = 0, cluster_ms: int = 0
     ) -> tuple[HeartbeatReply | None, bool]:
-        """Take a peer's heartbeat. Returns the answer, and whether the peer was restarted. There is no answer to a heartbeat of
-        an older generation.
-        """
+        """Process a peer's heartbeat. Returns the reply (None for a stale generation) and whether the peer has restarted."""
         peer = self._peer(node)
         if beat.generation < peer.generation:
             return None, False
@@ -430,7 +433,7 @@ class NodeLiveness:
         return reply, restarted
 
     def on_reply(self, node: NodeId, reply: HeartbeatReply, now_ms: float) -> float | None:
-        """Take a peer's answer. Returns when the round was sent, or None if the answer is of no use."""
+        """Process a peer's reply. Returns the send time of the acknowledged round, or None if the reply is ignored."""
         peer = self._peer(node)
         if reply.generation < peer.generation:
             return None
@@ -440,7 +443,7 @@ class NodeLiveness:
             peer.sent_list = b""
         if reply.round <= peer.acked[0]:
             return None
-        age = self.round - reply.round  # rounds are numbered without a gap
+        age = self.round - reply.round  # round numbers are consecutive
         if not 0 <= age < len(self._rounds) or reply.list_needed:
             return None
         sent_ms = self._rounds[-1 - age]
@@ -454,7 +457,10 @@ class NodeLiveness:
         return sent_ms
 
     def connected(self, node: NodeId, now_ms: float) -> None:
-        """There is a new connection. A peer that sends no heartbeat from now on falls silent, also if it has never sent one."""
+        """Handle a new connection.
+
+        From now on, the peer is marked silent if it sends no heartbeats, even if it never sent one.
+        """
         self.disconnected(node)
         peer = self._peer(node)
         peer.asked_ms = math.inf
@@ -462,13 +468,15 @@ class NodeLiveness:
             peer.awaited_ms = min(peer.awaited_ms, now_ms)
 
     def disconnected(self, node: NodeId) -> None:
-        """The connection broke, so the peer may have missed the list: send it again."""
+        """Handle a broken connection. The peer may have missed the leader list, so it is sent again."""
         self._peer(node).sent_list = b""
         self.repeatable = None
 
     def gone(self, node: NodeId) -> None:
-        """The peer's process has ended, as far as this node can tell: its list is invalid. Promises to it stay valid until they
-        expire, because a process that takes no connections may still answer reads (trap 39).
+        """Invalidate the leader list of a peer whose process appears to have exited.
+
+        Lease promises to it remain valid until they expire, because a process that refuses connections may still serve reads
+        (trap 39).
         """
         peer = self._peer(node)
         peer.forget_list(promised=self.promise_ms > 0)
@@ -480,7 +488,7 @@ class NodeLiveness:
         self._news.nodes.add(node)
 
     def find_deaf(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
-        """The peers that have answered no heartbeat for `timeout_ms`. Each is reported once. Call `find_silent` next."""
+        """Return the peers that have not replied for `timeout_ms`, reporting each once. Call `find_silent` next."""
         deaf = []
         for node, peer in self._peers.items():
             if now_ms >= self._answers_due_from_ms(peer, peer.asked_ms) + timeout_ms:
@@ -490,8 +498,9 @@ class NodeLiveness:
         return deaf
 
     def find_silent(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
-        """Report peers as news that were not heard, or have not acknowledged a round, for `timeout_ms`. Each is reported once.
-        Returns those that were not heard.
+        """Add peers to `News` that have sent no heartbeat or no acknowledgement for `timeout_ms`, reporting each once.
+
+        Returns the peers that sent no heartbeat.
         """
         silent = []
         for node, peer in self._peers.items():
@@ -518,11 +527,11 @@ class NodeLiveness:
         self.silence_due_ms = due_ms
 
     def reachable(self, connected: set[NodeId]) -> set[NodeId]:
-        """Those of the connected peers that are neither silent nor deaf."""
+        """Return the connected peers that are in neither `silent` nor `deaf`."""
         return connected - self.silent - self.deaf if self.silent or self.deaf else connected
 
     def responds(self, node: NodeId) -> bool:
-        """Whether the heartbeats of a peer arrive, and it is not deaf."""
+        """Return whether a peer both sends heartbeats and replies to them."""
         return self._peer(node).heard and node not in self.deaf
 
     def acknowledges(self, node: NodeId) -> bool:
@@ -534,7 +543,7 @@ class NodeLiveness:
         return bool(self._news.nodes or self._news.shards)
 
     def take_news(self) -> News:
-        """The changes since the last call."""
+        """Return and clear the changes since the last call."""
         news = self._news
         self._news = News()
         return news
@@ -542,12 +551,14 @@ class NodeLiveness:
     # -- queries -----------------------------------------------------------------------------------------------------
 
     def leader_of(self, shard: ShardId, nodes: Collection[NodeId]) -> NodeId | None:
-        """The node of these that lists a group with the highest term. This is how nodes without a replica find the leader."""
+        """Return the node in `nodes` that lists a group with the highest term. Nodes without a replica find the leader this
+        way.
+        """
         found = self.vouched(shard, nodes)
         return found[1] if found is not None else None
 
     def vouched(self, shard: ShardId, nodes: Collection[NodeId]) -> tuple[Term, NodeId] | None:
-        """Like `leader_of`, with the term."""
+        """Like `leader_of`, but also return the term."""
         found: tuple[Term, NodeId] | None = None
         for node in nodes:
             peer = self._peers.get(node)
@@ -557,7 +568,7 @@ class NodeLiveness:
         return found
 
     def leads(self, shard: ShardId) -> Term | None:
-        """The term in which this node leads a group and lists it."""
+        """Return the term with which this node lists a group as led, or None."""
         listed = self._led.get(shard)
         return listed[0] if listed is not None else None
 
@@ -575,18 +586,18 @@ class NodeLiveness:
         return peer.acked[1]
 
     def acked_from_ms(self, node: NodeId, shard: ShardId, term: Term) -> float:
-        """Like `acked_sent_ms`, but later by the time in which this node or the peer has stood still since."""
+        """Like `acked_sent_ms`, plus the time for which this node or the peer has stalled since then."""
         return self._answers_due_from_ms(self._peer(node), self.acked_sent_ms(node, shard, term))
 
     def promised_until_ms(self, node: NodeId, shard: ShardId, term: Term) -> float:
-        """Until when a peer promised to vote for no other leader than this node's replica; NEVER if it did not."""
+        """Return the time until which a peer has promised not to vote for another leader, or NEVER."""
         peer = self._peers.get(node)
         if peer is None or peer.promise_ms <= 0:
             return NEVER
         return self.acked_sent_ms(node, shard, term) + peer.promise_ms
 
     def promised_at_ms(self, node: NodeId, shard: ShardId, term: Term) -> float:
-        """When this node last promised that to the peer's replica."""
+        """Return when this node last made that lease promise to the peer's replica."""
         peer = self._peers.get(node)
         if peer is None:
             return NEVER
@@ -596,13 +607,15 @@ class NodeLiveness:
         return promised[1] if promised is not None and promised[0] == term else NEVER
 
     def heard_ms(self, node: NodeId) -> float:
-        """When the last heartbeat came from a peer."""
+        """Return when a peer's latest heartbeat arrived."""
         peer = self._peers.get(node)
         return peer.heard_ms if peer else NEVER
 
     def heard_from_ms(self, node: NodeId) -> float:
-        """Like `heard_ms`, but later by the time in which this node has stood still since. A group that took a peer for silent
-        earlier than `find_silent` could sleep for ever: the next heartbeat of that peer would be no news.
+        """Like `heard_ms`, plus the local stall time since then.
+
+        A group that considered a peer silent before `find_silent` did could stay quiescent indefinitely, because the peer's
+        next heartbeat would not be reported as a change.
         """
         return self._count_from_ms(self.heard_ms(node))
 
@@ -614,7 +627,7 @@ class NodeLiveness:
 
 
 class GroupLiveness:
-    """Tells a Raft group what is known about the nodes of its replicas (see `cluster.raft.events.Liveness`)."""
+    """An adapter that presents node-level liveness to one Raft group as `cluster.raft.events.Liveness`."""
 
     __slots__ = ("_liveness", "_members", "_shard")
 

@@ -1,21 +1,22 @@
-"""The turn of a node: everything that its replicas, streams and peers do, in one order.
+"""The node core and its turn, which runs the work of all replicas, streams and peers in a fixed order.
 
     receive -> step ready replicas -> one write batch, one sync in flight -> one frame per peer -> apply -> one list per stream
 
-The pump is pure. Bytes, operations and the time go in; an `Ready` comes out: a write batch, frames and deliveries. Its owner
-is the node, or a simulator. It
+The node core performs no I/O. It takes bytes, operations and the time, and returns a `Ready` with a write batch, frames and
+deliveries. Its driver, a real node or the simulator, then:
 
-    sends the frames (before or after the write), writes the batch, which is visible from then on but not yet durable, delivers
-    answers last, and, while `needs_sync` is true, syncs the disk and reports that with `persisted`.
+- sends the frames, before or after the write;
+- writes the batch, which makes it visible but not yet durable;
+- delivers the responses last;
+- while `needs_sync` is true, syncs the disk and calls `persisted`.
 
-An acknowledgement depends on a write. So the write is in one output, and the frame with the acknowledgement comes out of a
-later `persisted`: the unsafe order cannot be written by accident.
+An acknowledgement that depends on a write is never in the same `Ready` as that write. It is returned by a later call to
+`persisted`, so a driver cannot send it too early by accident.
 
-Reads do not see a batch that is not written. So what was saved between two turns is written before the next one steps
-(`flush`). Within a step, records are saved only after all replicas have stepped, and no document is loaded after an
-eviction.
+Reads do not see an unwritten batch, so anything saved between two turns is written before the next step (`flush`). Within a
+step, checkpoints are saved only after all replicas have stepped, and no document is loaded after an eviction.
 
-A turn looks only at replicas that have news, a due timer or committed entries. An idle shard costs nothing.
+A turn visits only replicas with input, a due timer or committed entries, so an idle shard costs nothing.
 """
 
 from __future__ import annotations
@@ -99,12 +100,15 @@ from cluster.storage.refused_heals import RefusedHeal
 
 
 class NodeCore:
-    """Everything that one node runs.
+    """The sans-I/O state machine that drives all replicas, client streams and background tasks of one node.
 
-    peers: the cluster's other nodes. held: what is durable about each replica that this node holds or has held. open_held:
-    opens such a replica from what is on disk. blank: this node's disk replaced one that was lost. barred: nodes that were
-    declared lost for good. stores: the data directory behind each peer's name. clock: monotonic milliseconds; it ends slices of
-    work, and is read again when a read that rests on a lease has been computed.
+    peers: the other nodes of the cluster.
+    held: the persistent metadata of each current or former local replica.
+    open_held: opens such a replica from disk.
+    blank: whether this node's store replaces one that was lost.
+    barred: fenced nodes, which were declared permanently lost.
+    stores: the store ID of each peer, which identifies its data directory.
+    clock: returns monotonic milliseconds. It bounds time slices, and rechecks the lease after a lease read is computed.
     """
 
     def __init__(
@@ -162,10 +166,11 @@ class NodeCore:
         self.cluster_time = ClusterTime(self.clocks, cluster_ahead_ms)
         self.garbage_frames = 0
         self.unreadable: dict[NodeId, UnreadableFrames] = {}
-        """Peers of which frames did not decode: they may run a release that does not go with this one."""
+        """Peers that sent undecodable frames, possibly because they run an incompatible release."""
         self.leader_changes: list[tuple[ShardId, Term, NodeId | None, Loss]] = []
-        """Every change of a shard's leader that this node saw since its owner last emptied this list, and why the one before is
-        gone; for the log.
+        """The leader changes since the driver last cleared this list, each with why the previous leader was lost.
+
+        For logging.
         """
         self._bundles = bundles
         self._transfers = transfers
@@ -173,13 +178,12 @@ class NodeCore:
         self._clock = clock
         self._now_ms = now_ms
         self._disk_hangs = False
-        """Whether a write takes longer than an election timeout. This node then vouches for none of the groups that it leads.
-        """
+        """Whether a write has been pending for over an election timeout. If so, heartbeats list none of the led groups."""
         self._no_room = ""
         self.short_of_room = False
-        """Whether this node gives back what it can of its disk, because it takes no commands for want of room."""
+        """Whether this node is rejecting commands because its disk is full, and so reclaims as much space as it can."""
         self._unclocked: OrderedDict[ShardId, None] = OrderedDict()
-        """Shards whose timers and leaders are to be checked, because clocks are or were off."""
+        """Shards whose timers and leaders must be rechecked because of current or recent clock skew."""
         self._turn = ReadyBuilder()
         self._schedule = Schedule(self.clocks.expect, config.ring_pause_ms, self._work_for)
         self.containment = Containment()
@@ -247,7 +251,7 @@ class NodeCore:
         packs = config.archive is not None and config.archive.cold_after_ms > 0
         history_cutter = HistoryCutter(context, now_ms, archive, packs=packs)
 
-        # What the system shard decided.
+        # Cluster metadata and code.
         self._compilations = CompilationExchange(context)
         self.metadata_sync = MetadataSync(context, self._lifecycle, self._splits, self._compilations)
 
@@ -302,9 +306,9 @@ class NodeCore:
             aggregates,
             self.live_queries,
         )
-        """Visited before replicas step, because what they do may give these work."""
+        """Background tasks that run before replicas step, because they may create work for replicas."""
         self._parts_due_ms = now_ms
-        """When a part has something to do, unless they are called before. In the past if it has now."""
+        """The earliest deadline of any background task, valid until `Schedule.parts_called` is set."""
         archiving: tuple[BackgroundTask, ...] = ()
         if self.archiver is not None:
             archiving = self.archiver, LostCode(context, self.archiver.downloads, self._take_code)
@@ -345,8 +349,9 @@ class NodeCore:
             self.unreadable[node] = UnreadableFrames(total + 1, now_ms, error.message)
 
     def on_frame_lost(self, node: NodeId, lane: Lane, now_ms: float) -> None:
-        """The transport did not accept a frame of an output, because the lane of a working connection was full. Nothing may
-        wait for that frame: both sides give up what was in flight on the lane.
+        """Handle a frame that the transport dropped because the send queue of a working connection was full.
+
+        Nothing may wait for that frame, so both sides abandon everything in flight on the connection.
         """
         self._schedule.parts_called = True
         self._now_ms = now_ms
@@ -359,14 +364,17 @@ class NodeCore:
             self._peer_failures.messages_lost(node, now_ms)
 
     def _fail_peer(self, node: NodeId, lane: Lane, error: Exception, now_ms: float) -> None:
-        """Reset a lane after an unexpected exception in the work for a peer, or raise the error if it concerns the node."""
+        """Reset a connection after an unexpected exception in work for a peer.
+
+        Re-raises the error if it cannot be contained.
+        """
         reporter = self.containment.admit(error)
         with self.containment.node_wide:
             reporter.connection_failed(node, error)
             self.on_frame_lost(node, lane, now_ms)
 
     def on_connected(self, node: NodeId, now_ms: float) -> None:
-        """Frames can be sent to `node` from now on."""
+        """Handle a new connection, over which frames can now be sent to `node`."""
         self._schedule.parts_called = True
         self._now_ms = now_ms
         self.connected.add(node)
@@ -378,11 +386,11 @@ class NodeCore:
         self._heartbeats.due_ms = min(self._heartbeats.due_ms, now_ms)
 
     def on_disconnected(self, node: NodeId, refused: bool, now_ms: float) -> None:
-        """The connection to a peer broke. refused: so was the attempt to connect again, so its process is gone."""
+        """Handle a broken connection. `refused` means that reconnecting was refused, so the peer's process has exited."""
         self._schedule.parts_called = True
         self._now_ms = now_ms
         self.connected.discard(node)
-        self._outbox.resets.add(node)  # its watches end here, and the lane of answers may still work
+        self._outbox.resets.add(node)  # its watches are closed here, and its connection for responses may still work
         self._heartbeats.identified.discard(node)
         self._compilations.disconnected(node)
         self.files.forget_node(node)
@@ -398,28 +406,30 @@ class NodeCore:
         self._transfers.node_lost(node, now_ms, self._turn, self._work_for)
 
     def stood_still(self, began_ms: float, ended_ms: float) -> None:
-        """The owner could not pass on anything from `began_ms` to `ended_ms`, because one step took that long."""
+        """Record that one long step blocked the driver from delivering any input between `began_ms` and `ended_ms`."""
         self._schedule.parts_called = True
         self.liveness.stood_still(began_ms, ended_ms)
         self.liveness.update_silence_due(self._config.election_timeout_ms)
 
     def set_room(self, no_room: str, now_ms: float) -> None:
-        """no_room: why the disk of this node takes no entries and snapshots now; empty if it does. Reads and votes go on."""
+        """Set why the disk cannot accept entries and snapshots, or an empty string if it can. Reads and votes continue."""
         self.files.no_room = no_room
         if bool(no_room) != bool(self._no_room):
             self._no_room = no_room
             self._look_at_all(now_ms)
 
     def take_entries(self, size: int, now_ms: float) -> None:
-        """While there is no room, take no more than so many bytes of entries until the next call. With 0, only replicas that
-        clients use apply any: what that writes can wait, because the log has it.
+        """Set how many bytes of entries to accept until the next call, while the disk is full.
+
+        With 0, only replicas that clients are using apply entries. The others can defer those writes, because the entries are
+        in the log.
         """
         before, self._inbox.entries_bytes = self._inbox.entries_bytes, size
         if size and not before:
             self._look_at_all(now_ms)
 
     def on_analysed(self, code_hash: bytes, now_ms: float) -> None:
-        """The loader can compile code that it lacked (see `cluster.core.deploy.analyses`)."""
+        """Handle the completed analysis of a bundle, which the loader can now compile (see `cluster.core.deploy.analyses`)."""
         self._schedule.parts_called = True
         self._now_ms = now_ms
         self._compilations.analysed(code_hash)
@@ -427,12 +437,12 @@ class NodeCore:
     # -- input from the gateway --------------------------------------------------------------------------------------
 
     def submit(self, stream: int, operations: list[Operation], now_ms: float) -> None:
-        """Operations of a client stream that ends at this node."""
+        """Submit operations from a client stream that is connected to this node."""
         self._now_ms = now_ms
         self.streams.submit(stream, operations, now_ms)
 
     def save_records(self, shard: ShardId | None) -> int:
-        """Write the records of all changed documents with the next turn: of one shard, or of all. Returns how many."""
+        """Checkpoint all changed documents of one shard, or of all shards, in the next turn. Returns their number."""
         replicas = [replica for replica in self.replicas.values() if shard in (None, replica.id)]
         records = sum(len(replica.cache.unsaved) for replica in replicas)
         for replica in replicas:
@@ -441,7 +451,7 @@ class NodeCore:
         return records
 
     def close_stream(self, stream: int) -> None:
-        """A client stream ended: every node that may serve a watch of it is told."""
+        """Close a client stream and notify every node that may be serving one of its watches."""
         self._schedule.parts_called = True
         for node in sorted(self.streams.close(stream)):
             if node == self.node:
@@ -452,11 +462,11 @@ class NodeCore:
     # -- the turn ----------------------------------------------------------------------------------------------------
 
     def flush(self, now_ms: float) -> Ready:
-        """Hand out what was collected since the last output. A turn begins with this if `has_unwritten`."""
+        """Return the output collected since the last `Ready`. A turn must start with this call if `has_unwritten` is true."""
         return self._emit(now_ms)
 
     def step(self, now_ms: float, wall_ms: int) -> Ready:
-        """Handle everything that arrived or is due: Raft messages, timers, proposals, reads."""
+        """Process all pending input and due work: Raft messages, timers, proposals and reads."""
         self._now_ms = now_ms
         self.programs.drop_unused()
         if self.clocks.note(now_ms, wall_ms):
@@ -478,7 +488,7 @@ class NodeCore:
         return self._emit(now_ms)
 
     def persisted(self, write: int, now_ms: float) -> Ready:
-        """Every batch up to number `write` is durable: what waited for that may leave."""
+        """Record that all batches up to number `write` are durable, and release the messages that were waiting for them."""
         for shard, term, sequence in self._outbox.synced(write):
             replica = self.replicas[shard]
             self._turn.complete = len(self._turn.batch.operations)
@@ -488,14 +498,14 @@ class NodeCore:
                 self._contain(replica, error)
             if self.traces.logged:
                 self.traces.stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
-            if replica.resting:  # a sync gives only Raft something to do
+            if replica.resting:  # a sync creates work only for Raft
                 self._schedule.look_at_resting(replica)
             else:
                 self.replica_changed(replica, now_ms)
         return self._emit(now_ms)
 
     def apply(self, now_ms: float) -> Ready:
-        """Apply committed entries, for one slice of time. Answers and deltas come out."""
+        """Apply committed entries for one time slice, producing responses and deltas."""
         self._splits.tick(now_ms)
         if self._schedule.to_apply:
             self._apply_waiting(now_ms)
@@ -541,7 +551,7 @@ class NodeCore:
         return self.failures.work_for(replica)
 
     def _forget_failed(self, replica: ShardReplica) -> None:
-        replica.shard = self._held.records[replica.id].shard  # without a split that was not written
+        replica.shard = self._held.records[replica.id].shard  # roll back any split that was not written
         self.liveness.delist(replica.id)
         self.divergences.reset(replica)
         self._held.disconnect(replica.id)
@@ -561,13 +571,14 @@ class NodeCore:
         return self._outbox.emit(now_ms)
 
     def _slice(self, slice_ms: float | None = None) -> Callable[[], bool]:
-        """See PumpContext."""
+        """Start a time slice. See `CoreContext.slice`."""
         ends_ms = self._clock() + (self._config.apply_slice_ms if slice_ms is None else slice_ms)
         return lambda: self._clock() >= ends_ms
 
     def _step_ready(self, now_ms: float, wall_ms: int) -> None:
-        """Step the replicas that have news, for one slice of time. A node that stepped thousands at once would not answer
-        heartbeats meanwhile, and its peers would take it for dead.
+        """Step the ready replicas for one time slice.
+
+        Stepping thousands without yielding would delay heartbeats until peers considered this node dead.
         """
         ready = list(self._schedule.take_ready())
         expired = self._slice(self._config.step_slice_ms)
@@ -645,7 +656,7 @@ class NodeCore:
             self._transfers.start(replica, now_ms, self._turn)
 
     def install_code(self, part: bytes, earlier: Sequence[bytes]) -> None:
-        """Store code that a recovery sends: see `BundleFetch.install`."""
+        """Store code that is sent during a recovery. See `BundleFetch.install`."""
         self._bundles.install(part, earlier, self._turn.batch)
         self._compilations.retry_apply()
 
@@ -654,7 +665,7 @@ class NodeCore:
             self._compilations.retry_apply()
 
     def _look_at_all(self, now_ms: float) -> None:
-        """Something changed that concerns every replica."""
+        """Re-evaluate every replica after a node-wide change."""
         self._schedule.parts_called = True
         for replica in self.replicas.values():
             replica.resting = False
@@ -671,7 +682,7 @@ class NodeCore:
             self.divergences.reports.retry_soon()
 
     def _beat(self, now_ms: float) -> None:
-        """Send one round of heartbeats, and do what is done once a round."""
+        """Send one heartbeat round and perform the periodic work that is tied to it."""
         self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
         disk_hangs = now_ms - self._outbox.waits_since_ms(now_ms) > self._config.election_timeout_ms
         if disk_hangs != self._disk_hangs:
@@ -698,7 +709,7 @@ class NodeCore:
             self._compare_clocks(now_ms)
 
     def _compare_clocks(self, now_ms: float) -> None:
-        """Check timers and leaders of the next shards, for one slice of time, because clocks are or were off."""
+        """Recheck the timers and leaders of pending shards after clock skew, for one time slice."""
         expired = self._slice()
         while self._unclocked:
             shard, _ = self._unclocked.popitem(last=False)
@@ -711,21 +722,21 @@ class NodeCore:
                 return
 
     def slow_documents(self, speed: float) -> None:
-        """While the time of documents is ahead of the clocks, let it pass at this speed."""
+        """Set the rate at which document time advances while it is ahead of the wall clocks."""
         for replica in self.replicas.values():
             replica.request_tracker.clock.slow_down(speed, self._now_ms)
-        self._unclocked.update(dict.fromkeys(self.replicas))  # alarms ring at other times now
+        self._unclocked.update(dict.fromkeys(self.replicas))  # this changes when alarms fire
 
-    # -- what the owner asks -----------------------------------------------------------------------------------------
+    # -- queries for the driver --------------------------------------------------------------------------------------
 
     @property
     def now_ms(self) -> float:
-        """The time of the newest event."""
+        """The time of the latest event."""
         return self._now_ms
 
     @property
     def deadline_ms(self) -> float:
-        """When `step` must be called next, whatever arrives. Housekeeping has no deadline of its own: it waits for these."""
+        """When `step` must be called next even without input. Housekeeping has no deadline and runs with these turns."""
         return min(
             self._heartbeats.due_ms,
             self._schedule.deadline_ms,
@@ -740,12 +751,15 @@ class NodeCore:
 
     @property
     def goes_on(self) -> bool:
-        """Whether replicas have something to do now, without new input."""
+        """Whether any replica can make progress now without new input."""
         return self._schedule.busy
 
     def _ask_parts(self) -> float:
-        """When a part has something to do; in the past if it has now. They are asked only after they were called, but for the
-        archiver, which hears directly of what the store has answered."""
+        """Return the earliest deadline of any background task, or minus infinity if one has work now.
+
+        The result is cached until `Schedule.parts_called` is set. Only the archiver is always polled, because it receives the
+        object store's responses directly.
+        """
         if self.archiver is not None:
             self._schedule.parts_called |= self.archiver.busy or self.archiver.deadline_ms < self._parts_due_ms
         if self._schedule.parts_called:
@@ -753,14 +767,14 @@ class NodeCore:
             for part in self._parts:
                 if part.busy:
                     return -math.inf
-                if (deadline_ms := part.deadline_ms) < due_ms:  # a call of `min` costs more than most parts do
+                if (deadline_ms := part.deadline_ms) < due_ms:  # calling `min` would cost more than polling most tasks
                     due_ms = deadline_ms
             self._parts_due_ms = due_ms
             self._schedule.parts_called = False
         return self._parts_due_ms
 
     def check_parts(self) -> None:
-        """Assert that each part with work was called, after a turn of a test or a simulation."""
+        """Assert that no background task has work without having been woken. Tests and simulations call this after a turn."""
         asked_now = self._schedule.parts_called
         due_ms = self._ask_parts()
         if asked_now or due_ms == -math.inf:
@@ -771,8 +785,10 @@ class NodeCore:
 
     @property
     def calls_for_turn(self) -> bool:
-        """Whether what arrived needs a turn before the next deadline. Heartbeats and their answers mostly do not. What a part
-        got does: it may have an earlier deadline now, and the owner reads that only after a turn.
+        """Whether the input received so far needs a turn before the next deadline. Heartbeats and their replies rarely do.
+
+        Input for a background task always does: it may have moved the task's deadline, which the driver reads only after a
+        turn.
         """
         if self._schedule.parts_called:
             return True
@@ -781,47 +797,50 @@ class NodeCore:
 
     @property
     def client_streams(self) -> int:
-        """Streams of clients that are open."""
+        """The number of open client streams."""
         return self.streams.clients
 
     @property
     def has_unwritten(self) -> bool:
-        """Whether something was saved since the last output. It is not among the unsaved any more, and not on the disk yet."""
+        """Whether there are writes since the last `Ready`.
+
+        Their data is no longer marked as unsaved, but is not yet on disk.
+        """
         return bool(self._turn.batch.operations)
 
     @property
     def needs_sync(self) -> bool:
-        """Whether something waits for durability."""
+        """Whether any message or Raft event is waiting for an fsync."""
         return self._outbox.needs_sync
 
     @property
     def written(self) -> int:
-        """The number of the newest batch that was handed out."""
+        """The number of the latest emitted batch."""
         return self._outbox.written
 
     @property
     def fenced(self) -> str:
-        """Why this node must stop; empty while it may run."""
+        """The reason why this node must stop, or empty."""
         return self._heartbeats.fenced or self.metadata_sync.fenced
 
     @property
     def unanswering(self) -> set[NodeId]:
-        """The peers that have accepted a connection of this node, and have sent no heartbeat since."""
+        """The peers that accepted a connection from this node but have sent no heartbeat since."""
         return self.connected - self._heartbeats.identified
 
     @property
     def lost(self) -> dict[ShardId, Held]:
-        """Shards whose replica here lost its log and is not replaced yet."""
+        """The shards whose local replica lost its log and has not been replaced yet."""
         return self._held.lost
 
     @property
     def bulk_sent_bytes(self) -> int:
-        """How many bytes of snapshots and history left this node."""
+        """The total bytes of snapshots and history that this node has sent."""
         return self._transfers.sent_bytes
 
     @property
     def code_spreads(self) -> bool:
-        """Whether this node, or a peer that answers, still fetches code."""
+        """Whether this node or a responsive peer is still fetching code."""
         peers = self._heartbeats.lacking_code & self.connected
         return self.liveness.lacks_code or any(map(self.liveness.acknowledges, peers))
 

@@ -1,7 +1,7 @@
-"""Small records that a node stores about itself, its replicas and its peers, in the META family of its storage engine.
+"""A node's persistent metadata about itself, its replicas and its peers, kept in the storage engine's META family.
 
-A data directory has a random id, the store id. It is made once. Nodes store the store ids of their peers, and so notice a node
-that was wiped and comes back under its old name. It is a new node: it must not vote as if it knew its earlier votes (trap 11).
+Each data directory has a random store ID, which is generated once. Nodes persist the store IDs of their peers to detect a node
+that was wiped and rejoins under its old name. Such a node has lost its earlier votes, so it must not vote again (trap 11).
 """
 
 from __future__ import annotations
@@ -39,15 +39,17 @@ _DIVERGENCES = b"\x00divergences"
 
 
 class Held(Struct, frozen=True, array_like=True):
-    """The record of a node's replica of one shard. It stays when the replica is removed.
+    """The persistent metadata of a node's replica of one shard. It outlives the replica.
 
-    shard: as it was when the replica was created, or after the last split.
-    replica: the id of the replica; 0 if the node has none any more. highest: the highest id that the node ever had.
-    first: the configuration that an empty log starts from.
-    term: this node vouches for no leader of a lower term.
-    lost: the id of a replica that lost its log here, until another one votes in its place; else 0. why: how that happened.
-    reserve: whether `lost` is instead a replica that a recovery has removed, and whose data are kept.
-    halted_at: the entry with the command that had halted this reserve; otherwise 0.
+    shard: the shard as of the replica's creation or the latest split.
+    replica: the replica's ID, or 0 if the node no longer has one.
+    highest: the highest replica ID that the node has ever hosted for this shard.
+    first: the initial configuration for an empty log.
+    term: the lowest leader term that this node acknowledges.
+    lost: the ID of a local replica that lost its log, until a replacement becomes a voter. Otherwise 0.
+    why: how the log was lost.
+    reserve: whether `lost` instead identifies a reserve: a replica that a recovery removed, but whose data is kept.
+    halted_at: the index of the entry whose command halted this reserve, or 0.
     """
 
     shard: Shard
@@ -62,7 +64,10 @@ class Held(Struct, frozen=True, array_like=True):
 
 
 class Phase(IntEnum):
-    """Where the complete copy of a reserve is: under its shard's keys while it is leaving, otherwise under `keys.aside`."""
+    """The progress of moving a reserve replica's data out of its shard's key range, or back into it.
+
+    The complete copy is under the shard's keys during LEAVING, and under `keys.aside` otherwise.
+    """
 
     LEAVING = 1
     ASIDE = 2
@@ -70,14 +75,17 @@ class Phase(IntEnum):
 
 
 class Aside(Struct, frozen=True, array_like=True):
-    """The record of a reserve that makes way for a new replica of its shard."""
+    """The persistent metadata of a reserve replica whose data is moved aside so that its shard can have a new local replica."""
 
     reserve: Held
     phase: Phase
 
 
 class Agreed(Struct, frozen=True, array_like=True):
-    """A `Continuation` as it is stored. extent: its line, term and index."""
+    """The stored form of a `Continuation`: one shard of a quorum recovery plan that this node has accepted.
+
+    extent: the lineage, term and index of the log.
+    """
 
     shard: ShardId
     start: int
@@ -88,7 +96,7 @@ class Agreed(Struct, frozen=True, array_like=True):
 
 
 def own_store(engine: Engine, entropy: Callable[[int], bytes]) -> bytes:
-    """This data directory's store id. It is made and stored on first use. entropy: n random bytes from the operating system."""
+    """Return this data directory's store ID, generating it on first use. `entropy` returns n random bytes from the OS."""
     found = _get(engine, _STORE)
     if found is None:
         found = entropy(STORE_BYTES)
@@ -100,14 +108,15 @@ def own_store(engine: Engine, entropy: Callable[[int], bytes]) -> bytes:
 
 
 def verify(engine: Engine) -> None:
-    """Raise StorageDamaged unless all of these records can be read."""
+    """Raise StorageDamaged if any of the node's metadata is corrupt."""
     for key, value in engine.scan(_META, b"\x00", b"\x01"):
         keys.unseal(_META, key, value)
 
 
 def start_over(engine: Engine, store: bytes) -> None:
-    """Mark a new, empty engine as the replacement of a lost one with the id `store`. The node is blank from now on: it does not
-    know which replicas it had.
+    """Mark a new, empty engine as the replacement for a lost one with the ID `store`.
+
+    The node is then blank: it does not know which replicas it had.
     """
     batch = Batch()
     _put(batch, _STORE, store)
@@ -118,8 +127,9 @@ def start_over(engine: Engine, store: bytes) -> None:
 
 
 def begin_joined(engine: Engine, store: bytes, metadata: bytes) -> None:
-    """Set up the empty engine of a node that joins an existing cluster. store: its id. decisions: of the system shard. The node
-    has no replicas yet.
+    """Initialize the empty engine of a joining node with its store ID and the cluster metadata.
+
+    The node has no replicas yet.
     """
     batch = Batch()
     _put(batch, _STORE, store)
@@ -135,7 +145,7 @@ def is_blank(engine: Engine) -> bool:
 
 
 def peer_stores(engine: Engine) -> dict[NodeId, bytes]:
-    """The store id of each peer that this node has met."""
+    """Return the store ID of each known peer."""
     pairs = engine.scan(_META, _PEER_STORE, keys.after_prefix(_PEER_STORE))
     return {NodeId(key[len(_PEER_STORE) :].decode()): keys.unseal(_META, key, value) for key, value in pairs}
 
@@ -145,7 +155,7 @@ def remember_store(batch: Batch, node: NodeId, store: bytes) -> None:
 
 
 def barred(engine: Engine) -> set[NodeId]:
-    """Nodes that were declared lost for good (see `cluster.core.replicas.quorum_recovery`)."""
+    """Return the fenced nodes, which were declared permanently lost (see `cluster.core.replicas.quorum_recovery`)."""
     pairs = engine.scan(_META, _BARRED, keys.after_prefix(_BARRED))
     return {NodeId(key[len(_BARRED) :].decode()) for key, _ in pairs}
 
@@ -169,7 +179,7 @@ def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
 
 
 def cluster_ahead(engine: Engine) -> int:
-    """How many milliseconds the cluster time is ahead of the clocks; 0 if these were never ahead."""
+    """Return how many milliseconds cluster time is ahead of the wall clocks, or 0 if it never was."""
     return int.from_bytes(_get(engine, _CLUSTER_AHEAD) or b"", "big")
 
 
@@ -178,7 +188,7 @@ def remember_cluster_ahead(batch: Batch, ahead_ms: int) -> None:
 
 
 def divergence_reports(engine: Engine) -> list[Divergence]:
-    """The stored reports on documents whose replicas differ, the oldest first. Raises StorageDamaged."""
+    """Return the stored divergence reports, oldest first. Raises StorageDamaged."""
     stored = _get(engine, _DIVERGENCES)
     try:
         return [] if stored is None else msgspec.msgpack.decode(stored, type=list[Divergence])
@@ -191,8 +201,9 @@ def remember_divergence_reports(batch: Batch, reports: list[Divergence]) -> None
 
 
 class HeldShards(MutableMapping[ShardId, Held]):
-    """The records of all shards of which this node has or had a replica. They are kept encoded to save memory: there can be
-    thousands, and they are needed only when replicas are created or removed.
+    """A map from each shard with a current or former local replica to that replica's persistent metadata.
+
+    Values stay encoded to save memory: there can be thousands, and they are needed only when replicas are created or removed.
     """
 
     __slots__ = ("_encoded",)
@@ -217,8 +228,9 @@ class HeldShards(MutableMapping[ShardId, Held]):
 
 
 def held(engine: Engine, node: NodeId, first_map: ShardMap) -> HeldShards:
-    """Read the records of all shards of which this node has or had a replica. In a new data directory, they are made from the
-    first shard map; later maps do not change them. Raises StorageDamaged.
+    """Read the metadata of all current and former local replicas. Raises StorageDamaged.
+
+    In a new data directory, it is initialized from `first_map`. Later shard maps do not change it.
     """
     if _get(engine, _BEGUN) is None:
         batch = Batch()
@@ -255,7 +267,7 @@ def remember_held(batch: Batch, one: Held) -> None:
 
 
 def aside(engine: Engine) -> dict[ShardId, Aside]:
-    """The reserves that are set aside, or on their way. Raises StorageDamaged."""
+    """Return the reserves whose data has been moved aside or is being moved. Raises StorageDamaged."""
     pairs = engine.scan(_META, _ASIDE, keys.after_prefix(_ASIDE))
     try:
         found = [msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Aside) for key, value in pairs]
@@ -273,12 +285,12 @@ def forget_aside(batch: Batch, shard: ShardId) -> None:
 
 
 def directory(engine: Engine) -> bytes | None:
-    """The system shard's decisions that this node stored last."""
+    """Return the encoded cluster metadata that this node last stored."""
     return _get(engine, _DIRECTORY)
 
 
 def keep_directory(engine: Engine, encoded: bytes) -> None:
-    """Store the system shard's decisions at once, for an engine that replaced a lost one and has none."""
+    """Durably store the cluster metadata in an engine that replaced a lost one and has none."""
     batch = Batch()
     remember_directory(batch, encoded)
     engine.write(batch)

@@ -1,5 +1,6 @@
-"""Looks for history that is to be deleted, a little at a time: old commands (`cluster.shard.persistence.old_history`), and what
-the archive has of documents that nobody uses (`last_rows`).
+"""Incremental deletion of document history in the background.
+
+It deletes expired commands (`cluster.shard.persistence.old_history`) and the archived history of cold documents (`last_rows`).
 """
 
 from __future__ import annotations
@@ -19,17 +20,21 @@ from cluster.shard.replica import ShardReplica
 
 SLICE_MS: Final = 2.0
 PAUSE_MS: Final = 100.0
-"""Between two slices: a fiftieth of a core, for some hundred thousand documents an hour."""
+"""The pause between two slices. This uses 2% of a core and covers a few hundred thousand documents per hour."""
 FIRST_MS: Final = 60_000.0
-"""After the start. By then the node knows the clocks of its peers, and has more urgent things done."""
+"""The delay after startup. By then, the node knows its peers' clocks and has finished more urgent work."""
 ALONE_MS: Final = 1_000.0
-"""Until a node without peers looks whether it has some again."""
+"""The retry interval while the node knows the clock of none of its peers."""
 EVERY_MS: Final = 24 * 3600 * 1000.0
-"""Between two looks at all documents."""
+"""The interval between two full scans."""
 
 
 class HistoryCutter:
-    """archive: gets what is to be deleted before. packs: whether documents that nobody uses leave the disks."""
+    """A background task that scans all local documents and deletes their expired history.
+
+    archive: archives the history before it is deleted.
+    packs: whether idle documents are offloaded to the archive.
+    """
 
     def __init__(self, context: CoreContext, now_ms: float, archive: HistoryShipper | None = None, *, packs: bool) -> None:
         self._replicas = context.replicas
@@ -45,21 +50,21 @@ class HistoryCutter:
         if archive is not None:
             archive.on_arrived = self._go_on
         self._shards: list[ShardId] = []
-        """Those that are still to be looked at. The last one comes first."""
+        """The shards that remain to be scanned, processed from the end."""
         self._after: DocumentId | None = None
-        """In that shard, the documents up to this one are done."""
-        self.busy = False  # what is old can wait
+        """The last document that was processed in the current shard."""
+        self.busy = False  # deletion is never urgent
         self.deadline_ms = now_ms + min(FIRST_MS, EVERY_MS)
-        """When `tick` has something to do."""
+        """When `tick` next has work."""
 
     def tick(self, now_ms: float) -> None:
-        """Go on for one slice of time. What is old by the earliest of all known clocks is old."""
+        """Continue the scan for one time slice. Expiry is measured by the earliest known clock."""
         if now_ms < self.deadline_ms:
             return
         if not self._settings.cuts_history and not self._packs:
             self._shards, self.deadline_ms = [], now_ms + EVERY_MS
             return
-        if self._peers and not self._clocks.known:  # this node knows only its own clock, and that may be wrong
+        if self._peers and not self._clocks.known:  # only the local clock is known, and it may be wrong
             self.deadline_ms = now_ms + ALONE_MS
             return
         expired, wall_ms = self._slice(SLICE_MS), now_ms + self._clocks.earliest_ms
@@ -73,7 +78,7 @@ class HistoryCutter:
                     document = self._cut_next(replica, wall_ms)
             if self._archive is not None and self._archive.waits:
                 self.deadline_ms = math.inf
-                return  # the same document is next
+                return  # retry the same document next time
             self._after = document
             if self._after is None:
                 self._shards.pop()
@@ -86,8 +91,9 @@ class HistoryCutter:
         self._schedule.parts_called = True
 
     def _cut_next(self, replica: ShardReplica, wall_ms: float) -> DocumentId | None:
-        """Cut the history of the shard's next document. Returns it; None at the end, while history is being received, and if
-        the disk does not tell which document is next.
+        """Truncate the history of the shard's next document, and return that document.
+
+        Returns None at the end of the shard, while history is being received, or if the next document cannot be read from disk.
         """
         stored = replica.stored
         if replica.id == SYSTEM_SHARD or stored.lacking is not None or replica.health.damaged or replica.health.failed:
@@ -95,7 +101,7 @@ class HistoryCutter:
         if self._settings.cuts_history:
             stored.note_cut(self._turn.batch)
         document: DocumentId | None = None
-        with suppress(StorageDamaged):  # whoever reads it is told
+        with suppress(StorageDamaged):  # readers of this history will get the error
             document = stored.history.next_document(self._after)
             if document is None:
                 return None

@@ -1,8 +1,7 @@
-"""Turns everything that one turn collected into one `Ready`: a write batch, one frame per peer and lane, and one list per
-client stream.
+"""Converts a turn's output into one `Ready`: a write batch, one frame per peer connection, and one list per client stream.
 
-Invariant: a message that depends on a write leaves only after that write, and all earlier ones, are durable (trap 5). But a
-turn with an empty batch waits only for syncs that were asked for before, unless it says `sync_needed`.
+Invariant: a message that depends on a write is sent only after that write and all earlier ones are durable (trap 5). However, a
+turn with an empty batch waits only for syncs that were already requested, unless it sets `sync_needed`.
 """
 
 from __future__ import annotations
@@ -26,8 +25,12 @@ from cluster.storage.engine import Batch
 
 
 class Ready(Struct):
-    """What the owner of the pump has to do: see `cluster.core.node_core`. write: the number of the batch; 0 if there is
-    none."""
+    """The output of the node core: a batch to write, frames to send and responses to deliver.
+
+    `cluster.core.node_core` describes how the driver must process it.
+
+    write: the batch's sequence number, or 0 if there is no batch.
+    """
 
     batch: Batch = field(default_factory=Batch)
     write: int = 0
@@ -36,11 +39,14 @@ class Ready(Struct):
 
 
 NOTHING = Ready()
-"""The output of most turns of an idle node. It is shared, because outputs are not changed after they were handed out."""
+"""The empty output, which most turns of an idle node return.
+
+It can be shared because a `Ready` is never modified once emitted.
+"""
 
 
 class _Unsynced(Struct):
-    """A batch that was handed out and is not durable yet, with the messages and Raft events that wait for it."""
+    """An emitted write batch that is not yet durable, with the messages and Raft events that are waiting for it."""
 
     write: int
     at_ms: float
@@ -50,8 +56,11 @@ class _Unsynced(Struct):
 
 
 class Outbox:
-    """liveness: messages on the liveness lane that leave with the next output. resets: peers that must be told that answers to
-    them may be lost. written: the number of the newest batch that was handed out.
+    """Builds the node core's output, and holds back messages until the writes that they depend on are durable.
+
+    liveness: messages for the liveness connections, sent with the next output.
+    resets: peers that must be notified that responses to them may have been lost.
+    written: the number of the latest emitted batch.
     """
 
     def __init__(self, context: CoreContext, files: Files, streams: Streams) -> None:
@@ -61,13 +70,13 @@ class Outbox:
         self._files = files
         self.liveness: dict[NodeId, list[LivenessMessage]] = {}
         self._acknowledgements: dict[NodeId, HeartbeatReply] = {}
-        """Acknowledgements that leave with the next round of heartbeats, so that idle nodes wake each other half as often."""
+        """Replies that are delayed until the next heartbeat round, so that idle nodes wake each other half as often."""
         self.resets: set[NodeId] = set()
         self.written = 0
         self._unsynced: deque[_Unsynced] = deque()
 
     def acknowledge(self, node: NodeId, reply: HeartbeatReply, *, at_once: bool) -> None:
-        """Answer a peer's heartbeat, at once or with the next round. Of several waiting answers, only the last is sent."""
+        """Reply to a peer's heartbeat, immediately or with the next round. A newer reply replaces a delayed one."""
         if at_once:
             self._acknowledgements.pop(node, None)
             self.say(node, reply)
@@ -83,22 +92,20 @@ class Outbox:
                 self.say(node, waited)
 
     def say(self, node: NodeId, message: LivenessMessage) -> None:
-        """Send a message on the liveness lane with the next output."""
+        """Queue a message for a peer's liveness connection."""
         self.liveness.setdefault(node, []).append(message)
 
     @property
     def needs_sync(self) -> bool:
-        """Whether a message or Raft event waits for the disk."""
+        """Whether any message or Raft event is waiting for an fsync."""
         return bool(self._unsynced)
 
     def waits_since_ms(self, now_ms: float) -> float:
-        """When the oldest batch was handed out that is not durable yet; `now_ms` if there is none."""
+        """Return when the oldest unsynced batch was emitted, or `now_ms` if there is none."""
         return self._unsynced[0].at_ms if self._unsynced else now_ms
 
     def synced(self, write: int) -> list[tuple[ShardId, Term, int]]:
-        """Every batch up to `write` is durable: release the messages that waited for it. Returns the Raft writes in these
-        batches.
-        """
+        """Release the messages that were waiting for batches up to `write`. Returns the Raft writes in those batches."""
         persisted: list[tuple[ShardId, Term, int]] = []
         while self._unsynced and self._unsynced[0].write <= write:
             done = self._unsynced.popleft()
@@ -110,7 +117,7 @@ class Outbox:
         return persisted
 
     def forget(self, shard: ShardId) -> None:
-        """A replica was stopped: drop its messages and Raft writes. They must not count for a later replica of the shard."""
+        """Drop a stopped replica's pending messages and Raft writes, so that they are not attributed to a successor."""
         for persisted in (self._turn.persisted, *[waiting.persisted for waiting in self._unsynced]):
             persisted[:] = [write for write in persisted if write[0] != shard]
         lanes = (self._turn.raft_now, self._turn.raft_after_sync, *[waiting.items for waiting in self._unsynced])
@@ -118,7 +125,7 @@ class Outbox:
             items[:] = [item for item in items if not _is_vouched_by(item, shard)]
 
     def emit(self, now_ms: float) -> Ready:
-        """Hand out everything that was collected."""
+        """Return all collected output as a `Ready`."""
         if self._turn.empty:
             deliveries = self._streams.deliveries(now_ms)
             if not (self.liveness or deliveries):
@@ -142,7 +149,7 @@ class Outbox:
         self._emit_liveness(output)
         for node, items in turn.raft_now.items():
             if node in self.resets:
-                # First in the frame: the receiver ends all streams at a reset, and later items may begin new ones.
+                # The reset goes first, because it ends all streams at the receiver and later items may start new ones.
                 self.resets.discard(node)
                 items.insert(0, ResetItem())
             for frame in frames.pack_raft(items):
@@ -159,7 +166,7 @@ class Outbox:
             self.liveness = {}
 
     def _answer_all(self, turn: ReadyBuilder, now_ms: float) -> None:
-        """Pass on what client streams get: here, or to the nodes where they end."""
+        """Route responses and deltas to their client streams, on this node or on others."""
         turn.replies.pop(NOBODY, None)
         turn.replies.pop(ITSELF, None)
         for stream, deltas in [each for earlier in turn.earlier for each in earlier.items()]:
@@ -180,7 +187,7 @@ class Outbox:
 
 
 def _is_vouched_by(item: RaftLaneItem, shard: ShardId) -> bool:
-    """Whether a message may promise something about what this node's replica of the shard has written."""
+    """Return whether a message may make a promise about what the local replica of `shard` has written."""
     if isinstance(item, AbortQuery | AbortReply):
         return item.command.shard == shard
     return isinstance(item, RaftItem | HaltQuery | HaltReply | HealedItem) and item.shard == shard

@@ -1,6 +1,6 @@
-"""Knows which replicas have something to do, so that a turn never looks at the others.
+"""Tracks which replicas have pending work, so that a turn never visits idle ones.
 
-Invariant: a replica that can make progress is in `ready` or `to_apply`, or has a timer that is not later than its deadline.
+Invariant: a replica that can make progress is in `ready` or `to_apply`, or has a timer no later than its deadline.
 """
 
 from __future__ import annotations
@@ -19,24 +19,30 @@ from cluster.shard.replica import ShardReplica
 
 _NEVER = float("inf")
 _STANDING = (Role.PRE_CANDIDATE, Role.CANDIDATE)
-"""Roles that ask for votes."""
+"""The roles in which a replica is campaigning."""
 STANDING_MAX = 64
-"""How many elections of groups without a leader run at a time. After a start, or when a node dies, all groups need one at about
-the same time. A node that started all of them at once would get every answer too late, and start again.
+"""The maximum number of concurrent elections for leaderless groups.
+
+After startup or a node failure, many groups need an election simultaneously. A node that started them all would process every
+vote too late and have to start over.
 """
 
 TIMERS_PER_TURN = 1024
-"""Timers that ring at a time. After a start all groups have one, and looking at so many takes a few milliseconds."""
+"""The maximum number of timers that fire per turn. After startup every group has one, and this many take a few milliseconds."""
 
 
 class Schedule:
-    """Lists of this node's replicas.
+    """The run queues and timers that determine which local replicas a turn visits.
 
-    ready: have messages, operations or a due timer. to_apply: have committed entries or answers. reading: have reads that wait
-        for an acknowledged round of heartbeats. moved: did something since the last housekeeping began, or need the next one.
-        untidy: the housekeeping that has begun has not come to them yet.
-        watched: had viewers, or could get some, when they were last looked at. standing: are candidates.
-    expect: when a shard's time will be the given one, by this node's wall clock. work_for: see `CoreContext`.
+    ready: replicas with messages, operations or a due timer.
+    to_apply: replicas with committed entries or pending responses.
+    reading: replicas with reads that are waiting for an acknowledged heartbeat round.
+    moved: replicas that were active since the last housekeeping pass began, or that need the next one.
+    untidy: replicas that the current housekeeping pass has yet to visit.
+    watched: replicas that had viewers, or could gain some, when they were last checked.
+    standing: replicas that are campaigning.
+    expect: converts a shard's time to local wall-clock time.
+    work_for: see `CoreContext`.
     """
 
     def __init__(
@@ -56,19 +62,19 @@ class Schedule:
         self.watched: dict[ShardId, None] = {}
         self.standing: set[ShardId] = set()
         self.parts_called = True
-        """Whether something happened that may give a part of the node work: see `cluster.core.background_task`."""
+        """The wake-up flag: whether a background task may have new work. See `cluster.core.background_task`."""
         self._watched_by: dict[StreamKey, dict[ShardId, None]] = {}
         """The shards that each client stream has watched here."""
         self._leaderless: OrderedDict[ShardId, None] = OrderedDict()
-        """Those whose deadline has come and who wait for room to stand, in that order."""
+        """A FIFO queue of leaderless replicas whose deadline has passed and that are waiting for an election slot."""
         self._timers: list[tuple[float, ShardId]] = []
         self._armed: dict[ShardId, float] = {}
         self._due: list[tuple[float, ShardId]] = []
-        """When documents of a shard have something to do, by the wall clock, which may be set: so it is compared each turn."""
+        """A heap of the times at which shards have document work due. The wall clock can jump, so every turn checks it."""
         self._due_at: dict[ShardId, float] = {}
         self._due_entry: dict[ShardId, float] = {}
         self._rung: dict[ShardId, float] = {}
-        """When the shards rang whose pauses may not be over, and the last of all."""
+        """When each shard that may still be paused last ran its due work. `_rung_ms` is the latest of these times."""
         self._rung_ms = 0.0
 
     @property
@@ -79,7 +85,7 @@ class Schedule:
 
     @property
     def awake(self) -> list[ShardId]:
-        """The shards whose replicas here do not sleep: they have a timer, or something to do."""
+        """The shards whose local replicas are not quiescent, because they have a timer or pending work."""
         return [*self._armed, *self.ready]
 
     @property
@@ -94,11 +100,11 @@ class Schedule:
 
     @property
     def due_ms(self) -> float:
-        """The earliest time by the wall clock, Unix milliseconds, at which documents have something to do."""
+        """The earliest wall-clock time, in Unix milliseconds, at which a document has work due."""
         return self._due[0][0] if self._due else _NEVER
 
     def look_at(self, replica: ShardReplica) -> None:
-        """A replica moved: see what it waits for now."""
+        """Update a replica's queues and timers after its state has changed."""
         shard = replica.id
         if replica.incomplete:
             self.moved[shard] = None
@@ -125,7 +131,7 @@ class Schedule:
             self.watched.pop(shard, None)
 
     def look_at_resting(self, replica: ShardReplica) -> None:
-        """The same for one that was at rest before and is so again: it waits for its timer, or to apply entries."""
+        """A fast path of `look_at` for a replica that remains at rest, and so can only be waiting for its timer or for apply."""
         raft = replica.raft
         if raft.deadline_ms < self._armed.get(replica.id, _NEVER):
             self._arm(replica.id, raft.deadline_ms)
@@ -133,16 +139,16 @@ class Schedule:
             self.to_apply[replica.id] = None
 
     def wall_clock_set(self, replicas: Mapping[ShardId, ShardReplica]) -> None:
-        """What is due by the wall clock may be due earlier than was expected."""
+        """Recompute wall-clock deadlines after the clock has jumped, because work may now be due earlier."""
         for shard in list(self._due_at):
             self.look_at(replicas[shard])
 
     def watches(self, shard: ShardId, stream: StreamKey) -> None:
-        """A client stream wants to watch documents of a shard here."""
+        """Record that a client stream is opening a watch on a local replica."""
         self._watched_by.setdefault(stream, {})[shard] = None
 
     def close_stream(self, replicas: Mapping[ShardId, ShardReplica], stream: StreamKey) -> None:
-        """A client stream ended. Only the shards that it watched are told."""
+        """Notify the shards that a closed client stream was watching."""
         for shard in self._watched_by.pop(stream, ()):
             replica = replicas.get(shard)
             if replica is not None:
@@ -151,7 +157,7 @@ class Schedule:
                     self._told_of_leaving(shard, replica)
 
     def close_node(self, replicas: Mapping[ShardId, ShardReplica], node: NodeId, before: float = math.inf) -> None:
-        """What a node's gateway was served ended here, in streams of numbers below `before`; it may come back."""
+        """Close the local state of a peer gateway's streams with numbers below `before`. The gateway may reconnect."""
         for stream in [stream for stream in self._watched_by if stream[0] == node and stream[1] < before]:
             del self._watched_by[stream]
         for shard in self.watched | self.ready:
@@ -161,7 +167,7 @@ class Schedule:
                 self._told_of_leaving(shard, replica)
 
     def node_silent(self, replicas: Mapping[ShardId, ShardReplica], node: NodeId, turn: ReadyBuilder) -> None:
-        """Nothing is heard of a gateway's node: nobody is left in error about who is there."""
+        """Notify replicas that a gateway's node is silent, so that its clients are no longer shown as present."""
         for shard in self.watched | self.ready:
             with self._work_for(replicas[shard]):
                 replicas[shard].request_tracker.node_silent(node, turn)
@@ -174,7 +180,7 @@ class Schedule:
             self.ready[shard] = None
 
     def forget(self, shard: ShardId) -> None:
-        """This node's replica is gone."""
+        """Remove a local replica from all queues and timers."""
         for listing in (self.ready, self.to_apply, self.reading, self.moved, self.untidy, self.watched):
             listing.pop(shard, None)
         self._armed.pop(shard, None)
@@ -185,13 +191,15 @@ class Schedule:
         self.standing.discard(shard)
 
     def _arm(self, shard: ShardId, deadline_ms: float) -> None:
-        """A deadline mostly moves back, with every message; its timer stays where it is and is set again when it is due."""
+        """Set a timer, unless an earlier one exists. Most messages postpone the deadline, so timers are re-armed only on
+        expiry.
+        """
         if deadline_ms < self._armed.get(shard, _NEVER):
             self._armed[shard] = deadline_ms
             heapq.heappush(self._timers, (deadline_ms, shard))
 
     def _set_due(self, shard: ShardId, due_ms: float) -> None:
-        """As with deadlines: an entry that comes too early stays, and is set again when its time has come."""
+        """Set a shard's wall-clock deadline. As in `_arm`, an earlier heap entry is kept and re-armed on expiry."""
         if due_ms == _NEVER:
             del self._due_at[shard]
             return
@@ -204,8 +212,8 @@ class Schedule:
         heapq.heappush(self._due, (at_ms, shard))
 
     def _ring_due(self, wall_ms: float) -> None:
-        """Make those ready in which documents have something to do by now."""
-        if not self._rung_ms <= wall_ms < self._rung_ms + self._ring_pause_ms:  # all pauses are over, or the clock was set
+        """Mark replicas as ready whose documents have work due."""
+        if not self._rung_ms <= wall_ms < self._rung_ms + self._ring_pause_ms:  # all pauses have ended, or the clock jumped
             self._rung.clear()
         while self._due and self._due[0][0] <= wall_ms:
             at_ms, shard = heapq.heappop(self._due)
@@ -223,8 +231,9 @@ class Schedule:
                 self._push_due(shard, due_ms)
 
     def ring(self, replicas: dict[ShardId, ShardReplica], now_ms: float, wall_ms: int) -> None:
-        """Make those ready whose deadline has come, the oldest first; to elect a leader, no more than there is room for. To
-        Raft a deadline that is met late is a lost message.
+        """Mark replicas whose deadline has passed as ready, oldest first, subject to the limit on concurrent elections.
+
+        For Raft, a timer that fires late is equivalent to a lost message.
         """
         if self._due:
             self._ring_due(wall_ms)
@@ -250,28 +259,28 @@ class Schedule:
             else:
                 self.ready[shard] = None
         if not timers:
-            self._armed.clear()  # empty as it is, it keeps the size that it had when all groups had a timer
+            self._armed.clear()  # free the capacity that the empty dict retains from when every group had a timer
         while self._leaderless and self.room_to_stand:
             shard, _ = self._leaderless.popitem(last=False)
             deadline_ms = replicas[shard].deadline_ms
             if deadline_ms <= now_ms:
                 self.ready[shard] = None
                 self.standing.add(shard)
-                replicas[shard].resting = False  # it may not stand after all, and only `look_at` gives its room back
+                replicas[shard].resting = False  # it may not campaign after all, and only `look_at` frees its slot
             else:
                 self._arm(shard, deadline_ms)
-        # Candidates without a majority stand again after the others. Quiescent groups wake before the next call and get room.
+        # Failed candidates go to the back of the queue. Quiescent groups wake before the next call and take the free slots.
         for shard in again:
             self.standing.discard(shard)
             self._leaderless[shard] = None
-            self.parts_called = True  # a part wakes them
+            self.parts_called = True  # a background task wakes those groups
 
     def take_ready(self) -> dict[ShardId, None]:
         ready, self.ready = self.ready, {}
         return ready
 
     def put_back(self, listing: dict[ShardId, None], shards: list[ShardId]) -> None:
-        """There was no time for these: they are the first in the next turn."""
+        """Requeue shards that did not fit in the time slice, ahead of all others."""
         later = list(listing)
         listing.clear()
         listing.update(dict.fromkeys(shards))
@@ -282,6 +291,6 @@ class Schedule:
         return waiting
 
     def begin_housekeeping(self) -> None:
-        """Whatever has moved until now is untidy."""
+        """Start a housekeeping pass over all replicas that were active since the last one."""
         self.untidy.update(self.moved)
         self.moved.clear()

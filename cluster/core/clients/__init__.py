@@ -1,22 +1,22 @@
-"""Brings the operations of client streams to the leaders of shards, and the answers back.
+"""Routes operations from client streams to shard leaders, and returns their responses.
 
-| file | what it does |
+| Module | Purpose |
 |---|---|
-| `streams.py` | the client streams that end at this node, and their watches |
-| `routes.py` | finds a shard's leader and sends it operations |
-| `unreachable_leaders.py` | redirects clients to a gateway that reaches a leader which this node does not reach |
-| `inflight.py` | operations that were sent to a peer and are not answered yet |
-| `tallies.py` | merges what clients add to tallies |
-| `balances.py` | draws what the node may use of the balances of spaces |
-| `watches.py` | one watch: its position, its credit, and how it is opened again |
-| `watch_groups.py` | watches that their leader serves together |
-| `watch_failover.py` | opens watches again that lost their leader |
-| `presence.py` | limits how often a connection shows others a new value |
-| `document_streams.py` | the streams over which documents follow others and send them something |
-| `listings.py` | the page tokens of a listing that goes through all shards |
-| `aggregates.py` | asks all shards for their part of an aggregate, or of a page of its index, and merges the parts |
-| `live_queries.py` | keeps aggregates and pages up to date that clients watch |
-| `live_parts.py` | asks all shards for their parts of one of these, and for the next ones |
-| `feeds.py` | the tokens of those who follow an aggregate, and what all shards have behind them |
-| `control.py` | operators' calls that travel between nodes like operations |
+| `streams.py` | the client streams that are connected to this node, and their watches |
+| `routes.py` | finds a shard's leader and forwards operations to it |
+| `unreachable_leaders.py` | redirects clients to another gateway during a partial network partition |
+| `inflight.py` | tracks forwarded operations that await a response |
+| `tallies.py` | coalesces increments of tallies |
+| `balances.py` | leases steps from the prepaid balances of spaces |
+| `watches.py` | the state of one watch: its position, its credit and how to reopen it |
+| `watch_groups.py` | fans one delta from a leader out to many local watches |
+| `watch_failover.py` | reopens watches after their leader is lost |
+| `presence.py` | rate-limits presence updates |
+| `document_streams.py` | the internal streams that carry links and messages between documents |
+| `listings.py` | page tokens for listings that span all shards |
+| `aggregates.py` | scatter-gather queries for aggregates and index pages |
+| `live_queries.py` | keeps watched aggregates and index pages up to date |
+| `live_parts.py` | long-polls all shards for their partial results of one live query |
+| `feeds.py` | feed tokens, and merging the changes that follow them |
+| `control.py` | queues admin requests that other nodes forward |
 """

@@ -1,11 +1,10 @@
-"""Answers questions for aggregates, for pages of their indexes, and for what has changed for them: asks the leaders of all
-shards, and merges their parts.
+"""Scatter-gather queries for aggregates, index pages and feeds: queries all shard leaders and merges their partial results.
 
-Equal questions that arrive together are one round. Those that arrive while it runs wait for the next one, because an answer has
-every write that was acknowledged before its question. So the cost does not grow with the number of those who ask.
+Identical queries that arrive together share one round. A query that arrives during a round waits for the next one, because its
+result must include every write that was acknowledged before it. The cost is thus independent of the number of clients.
 
-Invariant: each document is counted once, at one position. A round asks every shard of one map for all that it has there, and a
-shard that was split refuses. If one part is missing there is no answer: whoever asks tries again.
+Invariant: each document is counted once, at one position. A round queries every shard of one shard map for its whole range, and
+a shard that has since split rejects the query. If any partial result is missing, the query fails and the client retries.
 """
 
 from __future__ import annotations
@@ -31,15 +30,18 @@ from cluster.shard.reads.totals import Part
 from cluster.shard.refusals import failure_for_clients
 
 MERGED_BYTES = 64 * 1024
-"""Parts that are merged in one turn. This takes a few milliseconds."""
+"""The bytes of partial results to merge per turn. Merging this much takes a few milliseconds."""
 
 Asker = tuple[int, int]
-"""A client stream, and the id of the operation there."""
+"""A client's request, identified by its stream number and operation ID."""
 
 
 class Question(NamedTuple):
-    """A question. name: of an aggregate, or of an index. page: which one of the index, or which changes of the aggregate.
-    who: the person, if the index has the documents of one.
+    """The identity of an aggregate, index or feed query. Requests with the same identity share one result.
+
+    name: the name of the aggregate or index.
+    page: the requested page of the index, or the feed token for the aggregate.
+    who: the caller's principal if the index is personal, or empty.
     """
 
     space: str
@@ -50,7 +52,11 @@ class Question(NamedTuple):
 
 @dataclass(slots=True)
 class _Round:
-    """One question to all shards. missing: how many parts are not merged yet. left_out: see `Part`."""
+    """One scatter-gather execution of a query across the shards, shared by all clients that are waiting for it.
+
+    missing: the number of partial results that have not been merged yet.
+    left_out: see `Part`, a shard's partial result.
+    """
 
     question: Question
     merged: Merged
@@ -60,12 +66,12 @@ class _Round:
     left_out: int = 0
 
     def answer(self) -> bytes:
-        """What clients get. The result of an aggregate has a `left_out` of its own."""
+        """Encode the response for clients. An aggregate's result supplies its own `left_out`."""
         return msgspec.json.encode({"complete": self.complete, "left_out": self.left_out, **self.merged.result()})
 
 
 class Aggregates:
-    """The questions of this node's clients."""
+    """A background task that runs the aggregate, index and feed queries of this node's clients across all shards."""
 
     def __init__(self, context: CoreContext, usage: Usage, streams: Streams) -> None:
         self._usage = usage
@@ -75,29 +81,29 @@ class Aggregates:
         self._programs = context.programs
         self._cluster_id = context.cluster_id
         self._streams = streams
-        self.deadline_ms = math.inf  # nothing here waits for a time
+        self.deadline_ms = math.inf  # this task has no timers
         streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
         self._asked: list[tuple[int, Operation]] = []
-        """The queries of clients since the last step, with their streams."""
+        """The queries received since the last tick, with their stream numbers."""
         self._waiting: dict[Question, list[Asker]] = {}
-        """Those who wait for the next round."""
+        """The requests that are waiting for the next round of each query."""
         self._admitted_by: dict[Question, bytes] = {}
-        """The code whose gate has admitted the first of them."""
+        """For each waiting query, the hash of the code whose gate admitted its first request."""
         self._next: list[Question] = []
-        """Those of them for which no round runs."""
+        """The waiting queries that have no round in progress."""
         self._running: set[Question] = set()
         self._rounds: dict[int, _Round] = {}
-        """By the number of the stream on which the shards are asked."""
+        """The rounds in progress, by the number of the internal stream that queries the shards."""
         self._arrived: deque[tuple[int, Reply | Delta]] = deque()
-        """Answers of shards that wait until they are merged, with their streams."""
+        """Responses from shards that have not been merged yet, with their stream numbers."""
 
     @property
     def busy(self) -> bool:
-        """Whether `tick` has something to do. Every turn asks this, and mostly nobody has a question."""
+        """Whether `tick` has work. This is polled often and is usually false."""
         return bool(self._asked or self._next or self._arrived)
 
     def tick(self, now_ms: float) -> None:
-        """Take what clients have asked, merge what shards have answered, and begin all rounds that can begin."""
+        """Admit new queries, merge partial results, and start every round that can start."""
         queries, self._asked = self._asked, []
         for number, query in queries:
             try:
@@ -123,7 +129,7 @@ class Aggregates:
             self._streams.answered(number, self._node, [], [Reply(query, payload=Relayed(payload), failure=failure)], now_ms)
 
     def admitted(self, query: Operation) -> Question:
-        """The question of a client. Raises PermissionDenied if it may not, and what `find` and `Aggregated.page` raise."""
+        """Authorize a query and return its identity. Raises PermissionDenied, or an error from `find` or `Aggregated.page`."""
         _, aggregate, index = self.find(query.space, query.aggregate)
         admitted = aggregate.admits(Principal.parse(query.principal))
         if steps := aggregate.steps_read():
@@ -131,15 +137,16 @@ class Aggregates:
         if not admitted:
             raise PermissionDenied("the aggregate's gate says no")
         if not index:
-            if query.page:  # a feed names every document, also those that no index shows
+            if query.page:  # a feed reveals the key of every document, even those that no index shows
                 check_may_list(self._metadata, self._programs, query.space, query.principal)
             return Question(query.space, query.aggregate, query.page, "")
         personal = aggregate.page(index, query.page).personal
         return Question(query.space, query.aggregate, query.page, query.principal if personal else "")
 
     def find(self, space: str, name: str) -> tuple[bytes, Aggregated, str]:
-        """The code that has an aggregate, itself, and the index that is named with it. Raises InvalidRequest, UnknownSpace or
-        CodeMissing.
+        """Resolve `name` to the space's code hash, the aggregate, and the name of the index, if any.
+
+        Raises InvalidRequest, UnknownSpace or CodeMissing.
         """
         wanted, _, index = name.partition(".")
         code_hash = self._metadata.space(space).code_hash
@@ -149,12 +156,12 @@ class Aggregates:
         return code_hash, aggregates[wanted], index
 
     def _begin(self, question: Question, askers: list[Asker], now_ms: float) -> None:
-        """Ask all shards."""
+        """Start a round by sending the query to the shards."""
         space, name, page, who = question
         admitted_by = self._admitted_by.pop(question)
         try:
             code_hash, aggregate, index = self.find(space, name)
-            if code_hash != admitted_by:  # its gate may refuse, and its index may be personal
+            if code_hash != admitted_by:  # the new gate may deny access, or the new index may be personal
                 raise Unavailable("the space got other code while the question waited", retry_after_ms=20)
             shards = [shard for shard in self._router.map.shards if shard.shard != SYSTEM_SHARD]
             merged: Merged
@@ -178,11 +185,11 @@ class Aggregates:
             self._streams.submit_to(number, shard.shard, part, now_ms)
 
     def _keep(self, number: int, events: list[Reply | Delta], _: float) -> None:
-        """Keep the answers of shards for the next `tick`."""
+        """Queue responses from shards for the next `tick`."""
         self._arrived += [(number, event) for event in events]
 
     def _merge(self, number: int, reply: Reply | Delta, now_ms: float) -> int:
-        """Merge the answer of one shard. Returns its size. With the last one, or if one fails, the round is over."""
+        """Merge one shard's response and return its size. The last response or the first failure ends the round."""
         asked = self._rounds[number]
         assert isinstance(reply, Reply), "nothing is watched on this stream"
         if reply.failure is None:

@@ -1,11 +1,11 @@
-"""Draws what this node may use of the balances of spaces.
+"""Leases steps for this node from the prepaid balances of spaces.
 
-Each space with a balance has an account, a document that grants steps to nodes. It is asked again when half of the last grant
-is used. Meanwhile commands go on, so nobody waits for an account.
+Each space with a balance has an account: a document that grants steps to nodes. A node renews its lease when it has used half
+of the last grant. Commands continue in the meantime, so they never wait for an account.
 
-A node says how much it has used since it started, and is told how much it may use in all. So a question may be repeated, and
-its answers may come late or twice. What a node that dies had left is lost, and what it owed is forgotten: both are at most
-`LEASE_STEPS`, and what was on its way.
+Both sides exchange cumulative totals: the steps that the node has used since it started, and the steps that it may use.
+Requests may therefore be retried, and responses may be late or duplicated. If a node crashes, its unused steps are lost and its
+debt is written off. Each is at most `LEASE_STEPS` plus the amount in flight.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.model.usage import Usage
 
 ACCOUNTS: Final = "moot-accounts"
-"""The space of all accounts."""
+"""The space that holds all account documents."""
 RETRY_MS: Final = 100.0
 NEW_DAY_MS: Final = 60_000.0
-"""How late a space may notice that it has the steps of a new day."""
+"""The maximum delay before an exhausted space picks up a new day's quota."""
 
 _decode_drawn = msgspec.json.Decoder(tuple[int, int]).decode
 
 
 class Balances:
-    """What this node may use, space by space."""
+    """A background task that renews this node's leases of steps from the prepaid balance of each space."""
 
     def __init__(self, context: CoreContext, usage: Usage, streams: Streams) -> None:
         self._usage = usage
@@ -39,21 +39,21 @@ class Balances:
         self._who = {"node": context.liveness.store_id.hex(), "process": context.liveness.generation}
         self._streams = streams
         self._number = 0
-        """The stream on which accounts are asked."""
+        """The number of the internal stream that carries requests to accounts."""
         self._last = 0
         self._asked: dict[int, tuple[str, int, int]] = {}
-        """By question: the space, what was paid for it, and its daily quota, as far as this node knew."""
+        """For each request in flight: the space, and its paid total and daily quota as known when the request was sent."""
         self._again: dict[str, float] = {}
-        """By space, when its account is asked again, because it did not answer, or gave nothing."""
+        """For each space, when to retry after its account failed to respond or granted nothing."""
         self.deadline_ms = math.inf
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn has to ask."""
+        """Whether any lease needs renewal."""
         return bool(self._usage.wanting)
 
     def tick(self, now_ms: float) -> None:
-        """Ask all accounts that are to be asked."""
+        """Send a request for every lease that needs renewal or is due for a retry."""
         if not self.busy and now_ms < self.deadline_ms:
             return
         wanting, self._usage.wanting = self._usage.wanting, {}
@@ -75,7 +75,7 @@ class Balances:
         return Operation(self._last, Kind.SEND.value, ACCOUNTS, space, self._principal, "draw", payload)
 
     def _arrived(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
-        """Take the answers of accounts."""
+        """Handle responses from accounts."""
         for reply in events:
             assert isinstance(reply, Reply), "it watches nothing"
             self._answered(reply, now_ms)
@@ -91,12 +91,12 @@ class Balances:
         lease.asked = False
         lease.last = max(0, granted - max(lease.granted, lease.used))
         lease.granted = max(lease.granted, granted)
-        lease.empty_at = paid if left <= 0 and daily == lease.daily else -1  # the account has not heard of a newer quota
+        lease.empty_at = paid if left <= 0 and daily == lease.daily else -1  # the account may not have seen a newer quota
         if left <= 0 and lease.daily:
             self._ask_again(space, now_ms + NEW_DAY_MS)
         if lease.wanting and more:
             self._usage.wanting[space] = None
-        elif lease.wanting:  # whoever gets nothing and asks again at once would ask all the time
+        elif lease.wanting:  # back off, because retrying an empty grant immediately would spin
             lease.asked = True
             self._ask_again(space, now_ms + RETRY_MS)
 

@@ -1,7 +1,9 @@
-"""Operators' calls on their way between nodes: asked of one node, answered by the one that leads the shard.
+"""A queue for admin requests that one node forwards to another, usually to the leader of a shard.
 
-They travel like a client's operations, as Kind.CONTROL, and end here: what such a call does is the owner's business (it asks
-the pump, which decides). Invariant: each gets one answer, by `answer` or by a refusal.
+The requests travel like client operations, with `Kind.CONTROL`. The driver takes them from this queue and executes them against
+the node core.
+
+Invariant: each request gets exactly one response, either from `answer` or as a rejection.
 """
 
 from __future__ import annotations
@@ -12,11 +14,11 @@ from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 
 WAITING_MAX = 256
-"""Calls that the owner has not taken yet."""
+"""The maximum number of queued requests."""
 
 
 class ControlCalls:
-    """Calls that came from other nodes and wait for the owner to take them."""
+    """A bounded queue of admin requests that other nodes have forwarded to this node for execution."""
 
     def __init__(self, turn: ReadyBuilder) -> None:
         self._turn = turn
@@ -26,12 +28,12 @@ class ControlCalls:
         return bool(self._waiting)
 
     def take(self) -> list[tuple[StreamKey, Operation]]:
-        """Everything that waits, to be answered."""
+        """Remove and return all queued requests. The caller must respond to each."""
         taken, self._waiting = self._waiting, []
         return taken
 
     def arrived(self, stream: StreamKey, operations: list[Operation]) -> list[Operation]:
-        """Keep the calls among these; returns the others."""
+        """Queue the admin requests among `operations`, and return the other operations."""
         for operation in operations:
             if operation.kind != Kind.CONTROL:
                 continue
@@ -43,5 +45,5 @@ class ControlCalls:
         return [operation for operation in operations if operation.kind != Kind.CONTROL]
 
     def answer(self, stream: StreamKey, reply: Reply) -> None:
-        """The one answer to a call; it leaves with the next turn."""
+        """Send the response to a request with the next turn."""
         self._turn.reply(stream, reply)

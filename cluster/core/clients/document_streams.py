@@ -1,9 +1,9 @@
-"""The streams over which the duties of leaders reach other documents: to follow them, and to send them something.
+"""Internal client streams through which leader tasks watch other documents and send messages to them.
 
-Each duty that needs one has a client stream of this node. So the others are found, and watches are served and resumed, like
-those of any client: after a change of leaders, a move or a split, at this node or another one.
+Each leader task that needs one gets a client stream on this node. Its operations are routed, and its watches resumed, like
+those of any client, so they survive leader changes, moves and splits.
 
-Invariant: a stream belongs to one `LeaderTask`. It is closed as soon as the replica has another one, or none.
+Invariant: a stream belongs to one `LeaderTask` instance, and is closed as soon as the replica replaces or drops that task.
 """
 
 from __future__ import annotations
@@ -23,24 +23,30 @@ from cluster.shard.replica import ShardReplica
 
 
 class _Stream(NamedTuple):
+    """An internal client stream and the leader task that owns it."""
+
     number: int
     leader_task: LeaderTask
 
 
 class Partition(Protocol):
-    """Keeps documents apart: `cluster.simulate.partition`."""
+    """A test hook that simulates a network partition between documents. See `cluster.simulate.partition`."""
 
     def leaving(self, stream: int, operations: list[Operation]) -> tuple[list[Operation], list[Operation]]:
-        """What may leave now, and what waits."""
+        """Split outgoing operations into those to send now and those to hold back."""
         ...
 
     def arriving(self, stream: int, events: list[Reply | Delta]) -> list[Reply | Delta]:
-        """What may arrive now. The rest is kept."""
+        """Return the incoming events to deliver now, and hold back the rest."""
         ...
 
 
 class DocumentStreams:
-    """close: closes a stream. parting: only in tests."""
+    """Manages the internal client streams through which local shard leaders communicate with other documents.
+
+    close: closes a stream.
+    partition: a simulated partition, set only in tests.
+    """
 
     def __init__(self, context: CoreContext, traces: Traces, streams: Streams, close: Callable[[int], None]) -> None:
         self._node = context.node
@@ -52,11 +58,11 @@ class DocumentStreams:
         self._close = close
         self._open: dict[ShardId, dict[type[LeaderTask], _Stream]] = {}
         self._places: dict[int, tuple[ShardId, type[LeaderTask]]] = {}
-        """By the number of the stream."""
+        """The shard and the type of leader task for each stream number."""
         self.partition: Partition | None = None
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """Carry out what a replica's duties want. Called after each event that the replica handled."""
+        """Submit the pending operations of a replica's leader tasks. Called after each event that the replica handles."""
         leader_tasks = replica.request_tracker.leader_tasks
         if self._open and replica.id in self._open:
             for kind, stream in list(self._open[replica.id].items()):
@@ -84,12 +90,12 @@ class DocumentStreams:
         self._streams.submit(stream.number, operations, now_ms)
 
     def forget(self, shard: ShardId) -> None:
-        """This node's replica of the shard was stopped."""
+        """Close the streams of a local replica that was stopped."""
         for kind in list(self._open.get(shard, ())):
             self._end(shard, kind)
 
     def arrived(self, number: int, events: list[Reply | Delta], now_ms: float) -> None:
-        """Pass on what came for documents."""
+        """Deliver a stream's replies and deltas to its leader task."""
         place = self._places.get(number)
         if place is None:
             return

@@ -1,7 +1,7 @@
-"""Follows what all documents give to an aggregate: asks each shard for what comes behind its cursor, and merges the answers.
+"""Feeds: queries each shard for the changes to an aggregate after that shard's cursor, and merges the results.
 
-Whoever follows holds all cursors, in a token, and nodes remember nothing. A cursor belongs to an interval of key hashes. So a
-token stays valid when shards move or are split: both parts of a shard go on from its cursor.
+The consumer holds all cursors in a token, so nodes keep no state. A cursor belongs to a hash range, so a token stays valid when
+shards move or split: both halves of a split shard resume from its cursor.
 """
 
 from __future__ import annotations
@@ -22,15 +22,17 @@ from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Shard
 
 SHARDS_AT_ONCE = 64
-"""Shards that are asked together. Each answers with some 32 KiB."""
+"""The maximum number of shards that one request queries. Each returns about 32 KiB."""
 TOKEN_BYTES_MAX: Final = 1 << 20
 
 
 class Token(Struct, frozen=True, array_like=True):
-    """How far somebody has followed an aggregate.
+    """A consumer's position in a feed, which the consumer passes back to resume.
 
-    mark: of which aggregate, and of which cluster. begin: the hash from which shards are asked next. more: whether a shard
-    before it has more. cursors: each with the end of its interval. Together they cover all hashes.
+    mark: identifies the aggregate and the cluster.
+    begin: the hash at which the next request starts to query shards.
+    more: whether a shard before `begin` has more changes.
+    cursors: pairs of a hash range's end and its cursor. Together, the ranges cover the whole hash space.
     """
 
     mark: bytes
@@ -40,14 +42,17 @@ class Token(Struct, frozen=True, array_like=True):
 
 
 class MergedChanges:
-    """The next changes behind a token. See runtime.Merged. asked: the shards that have them, each with what it is asked."""
+    """An accumulator that merges the shards' changes after a feed token into one page. It implements `runtime.Merged`.
+
+    asked: the shards to query, each with its encoded cursor.
+    """
 
     def __init__(self, mark: bytes, after: str, shards: Sequence[Shard]) -> None:
-        """shards: all of the map, in order. Raises InvalidRequest for a token of something else."""
+        """`shards` lists all data shards in hash order. Raises InvalidRequest if `after` is not a token of this feed."""
         token = _parsed(after, mark) if after else Token(mark, 0, False, ((HASH_SPACE, Cursor()),))
         ends = [end for end, _ in token.cursors]
         self._mark = mark
-        # The cursors of both parts of a shard stay also if this node has not heard of its split yet.
+        # Keep the cursors of both halves of a split, even if this node does not know of the split yet.
         self._cursors = {shard.end: token.cursors[bisect_left(ends, shard.end)][1] for shard in shards} | dict(token.cursors)
         behind = [shard for shard in shards if shard.start >= token.begin] or shards
         asked = behind[:SHARDS_AT_ONCE]
@@ -57,14 +62,14 @@ class MergedChanges:
         self._more = token.more
 
     def absorb(self, part: bytes) -> None:
-        """See runtime.Merged."""
+        """Merge one shard's changes and advance its cursor."""
         found = _decode_part(part)
         self._cursors[found.end] = found.cursor
         self._changes += found.changes
         self._more |= found.more
 
     def result(self) -> dict[str, Any]:
-        """See runtime.Merged."""
+        """Return the merged changes and the next token."""
         more_before = self._more and self._next != 0
         packed = msgspec.msgpack.encode(Token(self._mark, self._next, more_before, tuple(sorted(self._cursors.items()))))
         after = base64.urlsafe_b64encode(packed).decode().rstrip("=")
@@ -72,7 +77,7 @@ class MergedChanges:
 
 
 def mark_of(cluster_id: bytes, space: str, aggregate: str) -> bytes:
-    """What is in all tokens for this aggregate."""
+    """Return the fingerprint that ties a feed token to one aggregate and cluster."""
     return blake2b(msgspec.json.encode([cluster_id, space, aggregate]), digest_size=6).digest()
 
 

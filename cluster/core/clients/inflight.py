@@ -1,7 +1,7 @@
-"""Operations of this node's client streams that were sent to a leader on a peer and are not answered yet.
+"""Tracks operations that local client streams have forwarded to a leader on another node and that await a response.
 
-Invariant: an operation is in flight at one peer at a time. Watches are the exception: every peer that was asked may still open
-them.
+Invariant: an operation is in flight to at most one peer. Watches are the exception, because any peer that was sent a watch may
+still open it.
 """
 
 from __future__ import annotations
@@ -13,19 +13,23 @@ from cluster.session.operations import Kind, Operation
 
 REMOTE_OPERATION_TIMEOUT_MS, LOOK_EVERY_MS = 10_000.0, 250.0
 STANDING_TIMEOUT_MS = 60_000.0
-"""Of questions that wait until there is another answer. They are asked again then, in case one was forgotten."""
+"""The timeout for long-polling live queries. They are then resent, in case the leader has lost one."""
 NO_SHARD = ShardId(-1)
-"""Of operations that are for a certain node, whatever it leads."""
+"""The placeholder shard for operations that address a specific node instead of a leader."""
 
 Key = tuple[int, int]
-"""Stream and operation."""
+"""A stream number and an operation ID."""
 
 
 _Owed = dict[Key, tuple[ShardId, float]]
 
 
 class InflightOperations:
-    """By peer, oldest first: where each operation went, and when. Those of `_standing` may take longer."""
+    """A table of the operations that were forwarded to peers and await a response.
+
+    For each peer, it records every operation's shard and send time, oldest first. Long-polling live queries have a longer
+    timeout, so `_standing` holds them separately.
+    """
 
     __slots__ = ("_by_node", "_looked_at_ms", "_standing")
 
@@ -35,16 +39,17 @@ class InflightOperations:
         self._looked_at_ms = 0.0
 
     def sent(self, node: NodeId, number: int, shard: ShardId, operations: list[Operation], now_ms: float) -> None:
-        """Operations of a stream are on their way to a peer."""
-        stands = len(operations) == 1 and operations[0].kind == Kind.QUERY and operations[0].stays  # such a question is alone
+        """Record that operations of a stream were sent to a peer."""
+        # a live query is always sent alone
+        stands = len(operations) == 1 and operations[0].kind == Kind.QUERY and operations[0].stays
         owed = (self._standing if stands else self._by_node).setdefault(node, {})
         for operation in operations:
             if operation.kind != Kind.UNWATCH:
-                owed.pop((number, operation.id), None)  # oldest first: a watch that is opened again moves to the end
+                owed.pop((number, operation.id), None)  # keep the order by age: a reopened watch moves to the end
                 owed[(number, operation.id)] = (shard, now_ms)
 
     def take(self, node: NodeId, number: int, operation: int) -> ShardId | None:
-        """The peer has answered, or need not any more: says of which shard it was, None if nothing was owed."""
+        """Remove an operation that was answered or canceled. Returns its shard, or None if it was not in flight to `node`."""
         for by_node in (self._by_node, self._standing):
             owed = by_node.get(node)
             found = owed.pop((number, operation), None) if owed else None
@@ -53,16 +58,16 @@ class InflightOperations:
         return None
 
     def take_anywhere(self, number: int, operation: int) -> None:
-        """No peer needs to answer this operation any more."""
+        """Remove an operation, whichever peer it was sent to."""
         for owed in (*self._by_node.values(), *self._standing.values()):
             owed.pop((number, operation), None)
 
     def take_all(self, node: NodeId) -> list[Key]:
-        """Nothing more is expected of this peer."""
+        """Remove and return all operations in flight to a peer."""
         return [*self._by_node.pop(node, ()), *self._standing.pop(node, ())]
 
     def take_misled(self, leaders: Mapping[ShardId, NodeId]) -> list[Key]:
-        """What went to others than the leaders of these shards. Looks once at each operation, however many shards there are."""
+        """Remove and return the operations sent to a node other than their shard's leader, in one pass for all shards."""
         misled = []
         for node, owed in (*self._by_node.items(), *self._standing.items()):
             lost = [key for key, (shard, _) in owed.items() if leaders.get(shard, node) != node]
@@ -72,8 +77,10 @@ class InflightOperations:
         return misled
 
     def take_late(self, now_ms: float, hears: Callable[[NodeId], bool]) -> list[Key]:
-        """What peers have sat on for too long; looked at now and then. hears: whether a peer still gets what this node sends.
-        If not, it may never have got a standing question, and nobody would say that another node leads.
+        """Remove and return the operations that have timed out. The check runs at most every LOOK_EVERY_MS.
+
+        hears: returns whether a peer still receives this node's messages. If not, its live queries expire immediately, because
+        it may never have received them and nothing would signal a leader change.
         """
         if now_ms - self._looked_at_ms < LOOK_EVERY_MS:
             return []

@@ -1,14 +1,12 @@
-"""A listing goes through the key-hash space from shard to shard: the page token of a client says where it goes on, and behind
-which document.
+"""Page tokens for document listings, which traverse the hash space shard by shard.
 
     token = part | part ...        part = hash:after
 
-A part begins at a key hash and ends where the next one begins: of the documents there, all up to the key `after` were listed. A
-shard that is divided in the middle of a listing leaves two parts that stand at the same key, so nothing is listed twice, and
-nothing is left out.
+Each part describes a hash range that ends where the next part begins. In that range, all documents up to the key `after` have
+been listed. A shard that splits during a listing yields two parts with the same key, so no document is repeated or skipped.
 
-Keys are often names of people, and the gates of the documents are not asked. So their class says who may list them. Unless it
-does, only owners and operators may. In a plain cluster everybody is an operator.
+Keys often identify users, and a listing does not consult the gates of individual documents. The document class therefore
+declares who may list them. By default, only owners and operators may. In a plain cluster, every client is an operator.
 """
 
 from __future__ import annotations
@@ -30,11 +28,11 @@ from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import ShardMap
 
 PARTS_MAX = 64
-"""More than splits can leave behind while somebody turns a page."""
+"""The maximum number of parts in a token, which is more than splits can create between two page requests."""
 
 
 class _Page(msgspec.Struct):
-    """A page of a listing, as `cluster.shard.reads.reader` makes it."""
+    """One page of a document listing, as encoded by `cluster.shard.reads.reader`."""
 
     documents: msgspec.Raw
     next_page_token: str
@@ -45,11 +43,13 @@ _page_decoder = msgspec.json.Decoder(_Page)
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """Where a listing stands: the shard whose turn it is, its interval as far as is known here, the key that was listed last in
-    it, and the parts behind it.
+    """The decoded position of a paginated document listing.
 
-    foreign: the token begins inside this shard. Either its gateway knew of a split, and the leader refuses and tells of it; or
-    it is no token.
+    shard, start, end: the shard to list next, and its hash range according to the local shard map.
+    after: the last key that was listed in that range.
+    later: the remaining parts of the token.
+    foreign: whether the token starts in the middle of this shard. Either another gateway issued it after a split, in which case
+    the leader rejects the request and reports the split, or the token is invalid.
     """
 
     shard: ShardId
@@ -61,9 +61,7 @@ class Listing:
 
 
 def check_may_list(metadata: MetadataCache, programs: ProgramCache, space: str, caller: str) -> None:
-    """Raises PermissionDenied unless a caller may know the keys of all documents of a space. Raises UnknownSpace or
-    CodeMissing.
-    """
+    """Raise PermissionDenied unless `caller` may list all keys of a space. Also raises UnknownSpace or CodeMissing."""
     access, who = metadata.current.access, Principal.parse(caller)
     if not access.secure or access.allows(who, Role.OWNER, space):
         return
@@ -76,7 +74,7 @@ def check_may_list(metadata: MetadataCache, programs: ProgramCache, space: str, 
 
 
 def listing_of(token: bytes, shards: ShardMap) -> Listing:
-    """Where a listing goes on. Raises InvalidRequest."""
+    """Decode a page token. Raises InvalidRequest."""
     parts = [part.partition(":") for part in token.decode("ascii", "replace").split("|")] if token else [("0", ":", "")]
     starts = [int(start) if start.isdecimal() and len(start) <= 10 else -1 for start, _, _ in parts]
     first = next(reversed(shards.starting_in(0, starts[0] + 1)), None)
@@ -84,12 +82,12 @@ def listing_of(token: bytes, shards: ShardMap) -> Listing:
         raise InvalidRequest("the page token is not one of ours")
     later = list(zip(starts, [after for _, _, after in parts], strict=True))[1:]
     if first.end < HASH_SPACE and (not later or first.end < later[0][0]):
-        later.insert(0, (first.end, parts[0][2]))  # this part has more shards than one
+        later.insert(0, (first.end, parts[0][2]))  # this part spans several shards
     return Listing(first.shard, first.start, first.end, parts[0][2], tuple(later), first.start != starts[0])
 
 
 def next_page(reply: Reply, listing: Listing) -> Reply:
-    """Point the token of a page at the rest of its shard, or behind it."""
+    """Rewrite a page's token to point to the rest of its shard, or to the next shard."""
     if listing.foreign:
         return Reply(reply.id, failure=failure_of(InvalidRequest("the page token is not one of ours")))
     try:

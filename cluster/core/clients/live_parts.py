@@ -1,11 +1,10 @@
-"""The parts that all shards have of one answer that clients of this node watch.
+"""Collects the partial results of one live query from all shards.
 
-Each leader is asked once, and answers again when its part is another one (`cluster.shard.reads.live_queries`). For those who
-begin
-to watch, all shards are asked once more in today's way: these answers have everything that was acknowledged before.
+Each leader is long-polled: it responds when its partial result changes (`cluster.shard.reads.live_queries`). When a new viewer
+joins, all shards are also queried for an immediate response, which includes every write that was acknowledged before.
 
-Invariant: only the answer to the last question to a shard counts, and no leader answers with less than was committed before it
-was asked. So a part is never replaced by an older one, whoever leads meanwhile.
+Invariant: only the response to the latest request to a shard counts, and that response includes everything committed before the
+request. A partial result is therefore never replaced by an older one, even across leader changes.
 """
 
 from __future__ import annotations
@@ -25,20 +24,23 @@ from cluster.shard.reads.totals import Part, mark_of
 from cluster.shardmap.map import ShardMap
 
 RETRY_MS: Final = 50.0
-"""A shard that refuses is asked again after this time, or when it says."""
+"""The minimum delay before retrying a shard that rejected a request. The rejection may specify a longer one."""
 POLL_MS: Final = 1_000.0
-"""Leaders of 0.2 answer at once, also if nothing has changed. They are asked again after this time."""
+"""The polling interval for leaders on release 0.2, which respond immediately even if nothing has changed."""
 
 _decode_part = msgspec.json.Decoder(Part).decode
 
 
 @dataclass(slots=True)
 class _Shard:
-    """What one shard has. read: its part, as `Followed.read` returned it; None before the first answer. complete, left_out: see
-    `Found`. mark, term: of that answer.
+    """One shard's latest partial result for a live query, and the state of the request for its next one.
 
-    asked: the id of the question that it has, 0 for none. ask_ms: when it gets the next one. awaited: whether the round waits
-    for it.
+    read: the partial result as decoded by `Followed.read`, or None before the first response.
+    complete, left_out: see `Found`.
+    mark, term: the fingerprint of that response and the leader's term.
+    asked: the ID of the outstanding request, or 0.
+    ask_ms: when to send the next request.
+    awaited: whether the current round is waiting for this shard.
     """
 
     start: int
@@ -54,7 +56,11 @@ class _Shard:
 
 
 class LiveParts:
-    """number: of the stream on which the shards are asked. changed: whether there are other parts than those that are shown."""
+    """The per-shard partial results of one live query, kept up to date by long-polling the shard leaders.
+
+    number: the number of the internal stream that carries the requests.
+    changed: whether any partial result differs from what was last published.
+    """
 
     __slots__ = ("_asked", "_code_hash", "_last_id", "_map", "_number", "_question", "_shards", "_streams", "changed")
 
@@ -64,7 +70,7 @@ class LiveParts:
         self._streams = streams
         self._shards: dict[ShardId, _Shard] = {}
         self._asked: dict[int, _Shard] = {}
-        """By the ids of their questions."""
+        """The shards with an outstanding request, by request ID."""
         self._map: ShardMap | None = None
         self._code_hash = b""
         self._last_id = 0
@@ -72,25 +78,25 @@ class LiveParts:
 
     @property
     def whole(self) -> bool:
-        """Whether every shard has answered."""
+        """Whether every shard has returned a partial result."""
         return all(shard.read is not None for shard in self._shards.values())
 
     @property
     def round_runs(self) -> bool:
-        """Whether the answers that `begin_round` asked for are not all here."""
+        """Whether any response that `begin_round` requested is still outstanding."""
         return any(shard.awaited for shard in self._shards.values())
 
     @property
     def deadline_ms(self) -> float:
-        """When `ask` has something to do."""
+        """When `ask` next has a request to send."""
         return min([shard.ask_ms for shard in self._shards.values()], default=math.inf)
 
     def fits(self, shards: ShardMap, code_hash: bytes) -> bool:
-        """Whether the shards and the code are those for which the parts were made."""
+        """Return whether the partial results are for this shard map and this code."""
         return self._map is shards and self._code_hash == code_hash
 
     def reshape(self, shards: ShardMap, code_hash: bytes, now_ms: float) -> None:
-        """There are other shards, or there is other code. Parts stay that are what they were."""
+        """Adapt to a new shard map or new code, keeping the partial results that remain valid."""
         before = self._shards if code_hash == self._code_hash else {}
         self._map, self._code_hash, self._shards = shards, code_hash, {}
         for shard in shards.shards:
@@ -103,12 +109,12 @@ class LiveParts:
         self._asked = {shard.asked: shard for shard in self._shards.values() if shard.asked}
 
     def begin_round(self, now_ms: float) -> None:
-        """Ask all shards for what they have now."""
+        """Schedule a request for the current partial result of every shard."""
         for shard in self._shards.values():
             shard.awaited, shard.ask_ms = True, now_ms
 
     def ask(self, now_ms: float) -> None:
-        """Ask the shards whose time has come."""
+        """Send the requests that are due."""
         for name, shard in self._shards.items():
             if shard.ask_ms > now_ms:
                 continue
@@ -131,8 +137,11 @@ class LiveParts:
             self._streams.submit_to(self._number, name, question, now_ms)
 
     def take(self, reply: Reply, answer: Followed, now_ms: float, next_ms: float) -> Failure | None:
-        """Take what a shard has answered. Returns why it has refused. answer: reads its part. next_ms: when it may answer
-        again."""
+        """Process a shard's response. Returns the failure if the shard rejected the request.
+
+        answer: decodes the partial result.
+        next_ms: the earliest time for the next request to this shard.
+        """
         shard = self._asked.pop(reply.id, None)
         if shard is None:
             return None
@@ -152,7 +161,7 @@ class LiveParts:
         return None
 
     def merge(self, answer: Followed) -> dict[str, Any]:
-        """Add all parts to an answer. Returns the rest of what clients get: see `Found`."""
+        """Add all partial results to `answer`. Returns the remaining fields of the response (see `Found`)."""
         shards = self._shards.values()
         for shard in shards:
             answer.add(shard.read)

@@ -1,13 +1,14 @@
-"""Keeps the aggregates and the pages of indexes up to date that clients of this node watch.
+"""Live queries: keeps the aggregates and index pages that local clients watch up to date.
 
-Equal questions are one, however many watch. When a part of the answer is another one, everybody gets the same JSON Patch. This
-node sets the pace: the next change waits until everybody has this one, and a little longer. Meanwhile it asks nobody. So the
-more people watch, the less leaders have to do.
+All viewers of the same query share its state, and receive the same JSON Patch when a partial result changes. This node paces
+the updates: it publishes the next one only after all viewers were sent the previous one and a short pause has passed. It sends
+no requests during the pause, so more viewers mean less load on the leaders.
 
-Clients see a watch like that of a document. Its positions are the cluster's time in milliseconds, so they rise across gateways.
+To clients, a live query looks like a watch of a document. Its positions are cluster time in milliseconds, so they increase even
+across gateways.
 
-Invariant: what is shown has a part of every shard of one map. If one is missing, nothing changes. The first rows that somebody
-gets have everything that was acknowledged before.
+Invariant: a published result has a partial result from every shard of one shard map, and is not updated while one is missing. A
+viewer's first result includes every write that was acknowledged before the watch was opened.
 """
 
 from __future__ import annotations
@@ -39,30 +40,34 @@ from cluster.shard.refusals import failure_for_clients
 
 QUESTIONS_MAX: Final = 4_096
 QUESTIONS_OF_ONE_MAX: Final = 1_024
-"""Different questions that clients of one node watch, and those that one principal was the first to ask."""
+"""The maximum number of distinct live queries on a node, in total and started by one principal."""
 LOOKED_AT_ONCE: Final = 64
-"""Questions that are looked at in one turn. Each merges parts, which takes up to a millisecond."""
+"""The maximum number of queries processed per turn. Merging the partial results of one takes up to a millisecond."""
 SERVED_AT_ONCE: Final = 256
-"""Watchers of one question that are told something in one turn."""
+"""The maximum number of viewers of one query that are served per turn."""
 PACE_MS: Final = 50.0
 PACE_MAX_MS: Final = 200.0
-"""So long after a change the next one is shown. While they come without a pause, each pause is twice as long as the last
-one."""
+"""The bounds of the pause between two updates. The pause doubles while changes arrive continuously."""
 PACE_PER_WATCHER_MS: Final = 0.2
-"""And this for each watcher: a few times what it takes to tell one."""
+"""The additional pause per viewer, which is a few times the cost of sending one update."""
 _NONE: Final = 0
-"""The state of a watcher who has nothing."""
+"""The result version of a viewer that has received nothing yet."""
 
 Asker = tuple[int, int]
-"""A client stream, and the id of the watch there."""
+"""A client's watch, identified by its stream number and watch ID."""
 _encode = msgspec.json.encode
 
 
 @dataclass(slots=True, eq=False)
 class _Watcher:
-    """state: which one of the question's answers it has; negative if what it has is newer than that one. at: the position of
-    that. code_hash: of the code whose gate has admitted it. welcome: whether the answer has all that was acknowledged before it
-    came. answered: whether its client knows that the watch is open. answer_by_ms: when it is refused otherwise.
+    """One client's subscription to a live query.
+
+    state: the version of the result that the client has. It is negated if the client has something newer than that version.
+    at: the position that the client has.
+    code_hash: the code whose gate admitted the client.
+    welcome: whether the result includes every write that was acknowledged before the client subscribed.
+    answered: whether the client has been notified that the watch is open.
+    answer_by_ms: the deadline for that notification, after which the watch is rejected.
     """
 
     asker: Asker
@@ -79,13 +84,21 @@ class _Watcher:
 
 @dataclass(slots=True, eq=False)
 class _Live:
-    """One question. first: who has asked it first. arrived: answers of shards. coming: watchers for whom a round runs. next:
-    those who wait for the one after.
+    """The state of one live query, shared by all of its viewers on this node.
 
-    answer, about, state: what is shown, what `LiveParts.merge` says of it, and its number. at: the last position that anybody
-    was given. patch: makes it of the state before; empty if everybody gets the whole. view: the whole, once it is needed. late:
-    watchers who may lack something. ahead: whether somebody was given a newer answer than this state.
-    next_ms: when the next change may be shown. pace_ms: the last pause. wakes_ms: its timer.
+    first: the principal that started the query.
+    arrived: unprocessed responses from shards.
+    coming: new viewers that are waiting for the current round of requests.
+    next: new viewers that are waiting for the following round.
+    answer, about, state: the published result, its extra fields from `LiveParts.merge`, and its version.
+    at: the latest position sent to any viewer.
+    patch: the JSON Patch from the previous version, or empty if all viewers need the full view.
+    view: the encoded full view, computed on demand.
+    late: viewers that may be behind.
+    ahead: whether a viewer was sent a result that is newer than the published version.
+    next_ms: the earliest time at which to publish the next update.
+    pace_ms: the length of the last pause.
+    wakes_ms: when the query's timer fires.
     """
 
     question: Question
@@ -110,16 +123,19 @@ class _Live:
     wakes_ms: float = math.inf
 
     def has(self, watcher: _Watcher) -> bool:
-        """Whether somebody still watches this."""
+        """Return whether `watcher` is still subscribed."""
         return self.watchers.get(watcher.asker) is watcher
 
     def lacks(self, watcher: _Watcher) -> bool:
-        """Whether somebody should be told what is shown now."""
+        """Return whether `watcher` is behind the published result."""
         return abs(watcher.state) != self.state
 
 
 class LiveQueries:
-    """close: closes a stream."""
+    """A background task that serves watches of aggregates and index pages to this node's clients.
+
+    close: closes a stream.
+    """
 
     def __init__(self, context: CoreContext, streams: Streams, aggregates: Aggregates, close: Callable[[int], None]) -> None:
         self._router = context.router
@@ -130,21 +146,21 @@ class LiveQueries:
         self._close = close
         self._lives: dict[Question, _Live] = {}
         self._begun: Counter[str] = Counter()
-        """How many of them each principal has asked first."""
+        """The number of live queries that each principal has started."""
         self._by_number: dict[int, _Live] = {}
-        """By the numbers of the streams on which shards are asked."""
+        """The live queries, by the number of the internal stream that queries the shards."""
         self._watched: dict[int, dict[int, _Live | None]] = {}
-        """By client stream and watch. None until the next turn has looked at it."""
+        """The live query of each client stream and watch, or None until the next tick has processed the watch."""
         self._wanted: list[tuple[int, Operation]] = []
-        """What clients have asked for since the last turn."""
+        """The client operations received since the last tick."""
         self._opening: dict[Asker, Operation] = {}
-        """Those of them that open a watch. What is granted meanwhile is added to their credit."""
+        """Those of `_wanted` that open a watch. Credit that is granted in the meantime is added to them."""
         self._stirred: dict[_Live, None] = {}
-        """Questions with something to do now. There may be thousands of others."""
+        """The queries with pending work, so that a tick can skip thousands of idle ones."""
         self._timers: list[tuple[float, int, _Live]] = []
         self._order = count()
         self._seen: tuple[int, int] = (-1, 0)
-        """The decisions and the map for which all questions were looked at, or are stirred."""
+        """The versions of the cluster metadata and shard map for which all queries have been checked or scheduled."""
         streams.live = self
 
     def __len__(self) -> int:
@@ -152,16 +168,16 @@ class LiveQueries:
 
     @property
     def busy(self) -> bool:
-        """See Part."""
+        """Whether there are client operations or queries with pending work."""
         return bool(self._wanted or self._stirred)
 
     @property
     def deadline_ms(self) -> float:
-        """See Part."""
+        """When the earliest timer fires."""
         return self._timers[0][0] if self._timers else math.inf
 
     def tick(self, now_ms: float) -> None:
-        """See Part."""
+        """Process client operations and due timers, and advance a bounded number of queries."""
         wanted, self._wanted = self._wanted, []
         self._opening.clear()
         for number, operation in wanted:
@@ -182,14 +198,14 @@ class LiveQueries:
             if live.watchers:
                 self._go_on(live, now_ms)
 
-    # -- what clients want -------------------------------------------------------------------------------------------
+    # -- client operations -------------------------------------------------------------------------------------------
 
     def owns(self, number: int, watch: int) -> bool:
-        """See streams.LiveWatches."""
+        """Return whether this watch of a stream is a live query."""
         return number in self._watched and watch in self._watched[number]
 
     def submit(self, number: int, operation: Operation) -> None:
-        """See streams.LiveWatches."""
+        """Queue an operation that opens or modifies a live query's watch."""
         if operation.kind == Kind.WATCH:
             self._watched.setdefault(number, {}).setdefault(operation.id)
             operation.credit = operation.credit or CREDIT_DEFAULT_BYTES
@@ -197,7 +213,7 @@ class LiveQueries:
         self._wanted.append((number, operation))
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
-        """See streams.LiveWatches."""
+        """Add flow control credit to a watch."""
         live = self._watched[number][watch]
         if (opening := self._opening.get((number, watch))) is not None:
             opening.credit += max(credit_bytes, 0)
@@ -209,20 +225,21 @@ class LiveQueries:
                 self._stirred[live] = None
 
     def fail(self, number: int, failure: Failure) -> None:
-        """See streams.LiveWatches."""
+        """End all watches of a stream with `failure`."""
         for watch, live in list(self._watched.get(number, {}).items()):
             if live is not None:
                 self._refuse(live.watchers[number, watch], failure)
 
     def leave(self, number: int) -> None:
-        """See streams.LiveWatches."""
+        """Remove the watches of a closed stream."""
         for watch in list(self._watched.get(number, ())):
             self._end(number, watch)
 
     def _want(self, number: int, operation: Operation, now_ms: float) -> None:
         watch = operation.id if operation.kind in (Kind.WATCH, Kind.UNWATCH) else operation.watch
         if not self.owns(number, watch):
-            if operation.kind in (Kind.ARGUMENTS, Kind.PRESENT):  # the others have the id of the watch, which was answered
+            # the other kinds share the watch's ID, which was already answered
+            if operation.kind in (Kind.ARGUMENTS, Kind.PRESENT):
                 ended = failure_of(InvalidRequest(f"no watch {watch} is open"))
                 self._streams.reply(number, Reply(operation.id, failure=ended))
             return
@@ -236,14 +253,15 @@ class LiveQueries:
             if operation.kind == Kind.WATCH:
                 self._end(number, watch)
             elif not error.retryable:
-                error = InvalidArguments(error.message)  # the watch goes on as it was
+                error = InvalidArguments(error.message)  # the watch continues unchanged
             failure = failure_for_clients(error)
         if operation.kind != Kind.WATCH or failure is not None:
             self._streams.reply(number, Reply(operation.id, failure=failure))
 
     def _join(self, asker: Asker, operation: Operation, now_ms: float) -> None:
-        """Somebody begins to watch, comes back over another connection, or wants another page. Raises what
-        `Aggregates.admitted` raises, TooLarge or Overloaded.
+        """Subscribe a viewer that opens a watch, resumes it over a new connection, or changes its page.
+
+        Raises TooLarge, Overloaded, or an error from `Aggregates.admitted`.
         """
         number, watch = asker
         old = self._watched[number][watch]
@@ -282,14 +300,14 @@ class LiveQueries:
         self._stirred[live] = None
 
     def _end(self, number: int, watch: int) -> None:
-        """A watch is over."""
+        """Remove a watch."""
         self._leave((number, watch))
         del self._watched[number][watch]
         if not self._watched[number]:
             del self._watched[number]
 
     def _leave(self, asker: Asker) -> None:
-        """Somebody does not watch a question any more. With the last one it ends everywhere."""
+        """Unsubscribe a viewer. After the last one, the query is also closed on all shards."""
         live = self._watched[asker[0]][asker[1]]
         if live is None:
             return
@@ -300,20 +318,20 @@ class LiveQueries:
             if not self._begun[live.first]:
                 del self._begun[live.first]
             self._stirred.pop(live, None)
-            live.wakes_ms = math.inf  # so that no timer stirs it again
+            live.wakes_ms = math.inf  # invalidate its pending timers
             self._close(live.number)
 
-    # -- what shards have --------------------------------------------------------------------------------------------
+    # -- partial results ---------------------------------------------------------------------------------------------
 
     def _keep(self, number: int, events: list[Reply | Delta], _: float) -> None:
-        """Keep the answers of shards for the next turn."""
+        """Queue responses from shards for the next tick."""
         live = self._by_number.get(number)
         if live is not None:
             live.arrived += [event for event in events if isinstance(event, Reply)]
             self._stirred[live] = None
 
     def _go_on(self, live: _Live, now_ms: float) -> None:
-        """Do all that can be done for one question now."""
+        """Advance one query as far as is currently possible."""
         try:
             code_hash, aggregate, index = self._aggregates.find(live.question.space, live.question.name)
             page = aggregate.page(index, live.question.page) if index else None
@@ -325,7 +343,7 @@ class LiveQueries:
             return
         answer = aggregate.total() if page is None else page
         if not live.parts.fits(self._router.map, code_hash):
-            if code_hash != live.code_hash:  # its gate may refuse, and its answers may look different
+            if code_hash != live.code_hash:  # the new gate may deny access, and results may have a different shape
                 live.code_hash, live.answer = code_hash, None
             live.parts.reshape(self._router.map, code_hash, now_ms)
         arrived, live.arrived = live.arrived, []
@@ -337,7 +355,7 @@ class LiveQueries:
             self._merge(live, aggregate, answer, now_ms)
         self._serve(live, aggregate, now_ms)
         if not live.watchers:
-            return  # all were refused, and its stream is closed
+            return  # all viewers were rejected, and the query's stream is closed
         if live.next and not live.coming:
             live.coming, live.next = live.next, []
             live.parts.begin_round(now_ms)
@@ -348,7 +366,7 @@ class LiveQueries:
         self._wake(live, min(live.parts.deadline_ms, live.next_ms if shows else math.inf))
 
     def _divide(self, live: _Live, now_ms: float) -> None:
-        """New code shows everybody only their own documents in this index. So each watcher has a question of their own."""
+        """Give each viewer its own query, because new code has made this index personal."""
         for watcher in list(live.watchers.values()):
             again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
             again.page, again.version = live.question.page, watcher.version
@@ -363,19 +381,22 @@ class LiveQueries:
             heappush(self._timers, (at_ms, next(self._order), live))
 
     def _fail(self, live: _Live, failure: Failure, now_ms: float) -> None:
-        """There is no answer now. Those who have waited for too long are told why; if there will never be one, everybody is."""
+        """Handle a failed query. A retryable failure ends only the watches that have waited too long to open, any other ends
+        all.
+        """
         concerned = [*live.coming, *live.next] if failure.retryable else list(live.watchers.values())
         for watcher in filter(live.has, concerned):
             if not failure.retryable or (not watcher.answered and now_ms >= watcher.answer_by_ms):
                 self._refuse(watcher, failure)
-        live.coming, live.next = list(filter(live.has, live.coming)), list(filter(live.has, live.next))  # this may last hours
+        # outages can last hours
+        live.coming, live.next = list(filter(live.has, live.coming)), list(filter(live.has, live.next))
         if live.watchers:
             self._wake(live, now_ms + PACE_MS)
 
-    # -- what is shown -----------------------------------------------------------------------------------------------
+    # -- publishing --------------------------------------------------------------------------------------------------
 
     def _merge(self, live: _Live, aggregate: Aggregated, answer: Followed, now_ms: float) -> None:
-        """Make one answer of the parts if it is time for the next change, or somebody waits for it. answer: an empty one."""
+        """Merge the partial results into the empty `answer`, if the next update is due or a new viewer is waiting."""
         comes = bool(live.coming) and not live.parts.round_runs
         shows = now_ms >= live.next_ms and not live.late
         early = b""
@@ -387,7 +408,7 @@ class LiveQueries:
                 for name, value in about.items()
                 if value != live.about.get(name, value)
             ]
-            differs = bool(patch) or live.ahead  # what somebody was given early may be undone by now
+            differs = bool(patch) or live.ahead  # a result that was sent early may have been reverted since
             if live.answer is None or (differs and shows):
                 live.patch = b"" if live.answer is None else _encode(patch)
                 live.answer, live.about, live.view, live.ahead = answer, about, b"", False
@@ -403,7 +424,7 @@ class LiveQueries:
                 early = _encode({**about, **answer.result()})
             elif not differs:
                 live.parts.changed = False
-        if comes and (not early or len(live.coming) <= SERVED_AT_ONCE):  # many wait for the next change
+        if comes and (not early or len(live.coming) <= SERVED_AT_ONCE):  # a larger group waits for the next update
             for watcher in filter(live.has, live.coming):
                 watcher.welcome = True
                 if not early:
@@ -415,14 +436,14 @@ class LiveQueries:
             live.coming = []
 
     def _position(self, live: _Live, now_ms: float) -> int:
-        """The position of what is shown now. It is no earlier than any that a client had from another gateway."""
+        """Return the position of the current result, which is at least any that a client received from another gateway."""
         live.at = max(live.at, self._time.read(now_ms))
         return live.at
 
     def _serve(self, live: _Live, aggregate: Aggregated, now_ms: float) -> None:
-        """Tell some of those who may lack something."""
+        """Send updates to a bounded number of the viewers that may be behind."""
         if live.answer is None:
-            live.late.clear()  # the first answer is for everybody
+            live.late.clear()  # the first result goes to all viewers anyway
             return
         for _ in range(min(SERVED_AT_ONCE, len(live.late))):
             watcher = live.late.popleft()
@@ -438,7 +459,7 @@ class LiveQueries:
             self._open(live, watcher)
 
     def _admits(self, live: _Live, aggregate: Aggregated, watcher: _Watcher) -> bool:
-        """Whether the code that has made the answer admits a watcher. If not, the watch ends."""
+        """Return whether the gate of the code that produced the result admits a viewer. If not, end the watch."""
         if watcher.code_hash != live.code_hash:
             if not aggregate.admits(Principal.parse(watcher.principal)):
                 self._refuse(watcher, failure_of(PermissionDenied("the aggregate's gate says no")))
@@ -447,11 +468,11 @@ class LiveQueries:
         return True
 
     def _tell(self, live: _Live, watcher: _Watcher, at: int, view: bytes) -> None:
-        """Send a whole view, or the patch if there is none."""
+        """Send the full `view`, or the current patch if `view` is empty."""
         number, watch = watcher.asker
         if view:
             delta = Delta(watch, 0, 0, at, 0, reset=True, body=Relayed(view), arguments=watcher.version)
-            delta.code = code_name(live.code_hash)  # new code always brings a whole view
+            delta.code = code_name(live.code_hash)  # a code change always results in a full view
         else:
             delta = Delta(watch, watcher.at, 0, at, 0, body=Relayed(live.patch))
             delta.from_arguments = delta.arguments = watcher.version
@@ -460,7 +481,7 @@ class LiveQueries:
         self._streams.tell(number, delta)
 
     def _open(self, live: _Live, watcher: _Watcher) -> None:
-        """Its client knows from now on that the watch is open."""
+        """Notify the client that its watch is open, unless that has already happened."""
         if not watcher.answered:
             watcher.answered = True
             self._streams.reply(watcher.asker[0], Reply(watcher.asker[1], watcher.at or live.at))

@@ -1,9 +1,10 @@
-"""Sends what clients show each other (Presence) from a gateway's node to the leader, not faster than a connection may.
+"""Forwards presence updates from a gateway to shard leaders, with a rate limit per connection.
 
-Of values that come faster only the last is sent on, when its time has come; the others are answered as if they had been. A
-watch that is opened anywhere is opened with what it showed last.
+Updates that exceed the rate are coalesced: only the latest is forwarded when the interval ends, but all are acknowledged. A
+watch is always opened or reopened with its latest presence value.
 
-Invariant: a connection sends at most one value in PRESENT_INTERVAL_MS; what it showed last reaches whoever serves its watch.
+Invariant: a connection forwards at most one value per PRESENT_INTERVAL_MS, and its latest value reaches the node that serves
+its watch.
 """
 
 from __future__ import annotations
@@ -18,25 +19,28 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Kind, Operation, Reply
 
 PRESENT_INTERVAL_MS = 33.0
-"""Between two values of one connection."""
+"""The minimum interval between two presence updates from one connection."""
 
 _NEVER = float("inf")
 _NO_REPLIES: list[Reply] = []
 _OVER = (_NEVER, None)
-"""For a watch that is over."""
+"""The lookup default for a watch that has ended."""
 
 
 class PresenceForwarder:
-    """Values of this node's streams. forward: hands operations of a stream to the node that serves a shard."""
+    """A rate limiter that coalesces the presence updates of local clients and forwards them to shard leaders.
+
+    forward: sends a stream's operations to the node that serves a shard.
+    """
 
     __slots__ = ("_due", "_forward", "_timers")
 
     def __init__(self, forward: Callable[[NodeId, ShardId, int, list[Operation]], None]) -> None:
         self._forward = forward
         self._due: dict[tuple[int, int], tuple[float, Watch]] = {}
-        """By stream and watch: when its last value is sent."""
+        """For each stream and watch, when to send its pending value."""
         self._timers: list[tuple[float, tuple[int, int]]] = []
-        """The same as a heap. Timers of watches that are over stay in it until their time has come."""
+        """The same deadlines as a heap. Entries for ended watches remain until they expire."""
 
     def route(
         self,
@@ -46,7 +50,7 @@ class PresenceForwarder:
         groups: dict[ShardId, list[Operation]],
         now_ms: float,
     ) -> list[Reply]:
-        """A client shows something else: it goes to the leader with its frame, or is answered here and sent in time."""
+        """Add a presence update to `groups` for immediate forwarding, or acknowledge it locally and forward it later."""
         watch = watches.get(operation.watch)
         if watch is None:
             error = InvalidRequest(f"no watch {operation.watch} is open")
@@ -67,7 +71,7 @@ class PresenceForwarder:
         heapq.heappush(self._timers, (due_ms, key))
 
     def send_due(self, now_ms: float) -> None:
-        """Send the last values whose time has come; nobody waits for their answers."""
+        """Forward the pending values that are due. Their responses are ignored."""
         while self._timers and self._timers[0][0] <= now_ms:
             at_ms, key = heapq.heappop(self._timers)
             due_ms, watch = self._due.get(key, _OVER)
@@ -75,7 +79,7 @@ class PresenceForwarder:
                 continue
             del self._due[key]
             if watch.node is None:
-                continue  # it is opened with what it shows
+                continue  # reopening the watch will carry the value
             if watch.opening:
                 self._wait(key, watch, now_ms + PRESENT_INTERVAL_MS)
                 continue
@@ -86,11 +90,11 @@ class PresenceForwarder:
             self._forward(watch.node, watch.shard, key[0], [present])
 
     def drop(self, number: int, watch: int) -> None:
-        """The watch is over."""
+        """Discard the pending value of a watch that has ended."""
         if self._due:
             self._due.pop((number, watch), None)
 
     @property
     def deadline_ms(self) -> float:
-        """When `send_due` has something to do."""
+        """When `send_due` next has work."""
         return self._timers[0][0] if self._timers else _NEVER

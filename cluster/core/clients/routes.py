@@ -1,4 +1,4 @@
-"""Finds the leader of a shard, as far as this node can tell, and hands it what client streams send."""
+"""Locates the leader of a shard from local information, and forwards client operations to it."""
 
 from __future__ import annotations
 
@@ -18,16 +18,20 @@ from cluster.shard.replica import ShardReplica
 
 STREAM_BITS = 32
 FILLING = (COMMAND_KINDS | {Kind.UPLOAD}) - {Kind.ERASE}
-"""What a node refuses that is short of room. An erasure makes some."""
+"""The operation kinds that are rejected when a disk is full. Erasures are allowed because they free space."""
 
 
 def first_stream(generation: int) -> int:
-    """A process numbers its streams above this, by its boot generation."""
+    """Return the number above which the process with this boot generation numbers its streams."""
     return generation << STREAM_BITS
 
 
 class Routes:
-    """used: called with each shard that a client uses and this node has a replica of. patience_ms: an election timeout."""
+    """Locates shard leaders and delivers client operations to them, either locally or by forwarding.
+
+    used: called whenever a client uses a shard that has a local replica.
+    patience_ms: the election timeout.
+    """
 
     def __init__(
         self, context: CoreContext, traces: Traces, used: Callable[[ShardId], None], patience_ms: float, now_ms: float
@@ -44,29 +48,34 @@ class Routes:
         self._used = used
         self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)
         self.storage_full = ""
-        """Why this node takes no commands at the moment (its disk is too full), else empty; it still serves reads."""
+        """The reason why this node rejects commands (its disk is too full), or empty. It still serves reads."""
         self.full_nodes: Collection[NodeId] = ()
-        """The nodes that take no commands for that reason, as far as this one knows."""
+        """The nodes that are known to reject commands because their disks are full."""
 
-    # -- where a leader is -------------------------------------------------------------------------------------------
+    # -- locating leaders --------------------------------------------------------------------------------------------
 
     def leader(self, shard: ShardId) -> NodeId | None:
-        """Who leads a shard, as far as a local replica tells, or else what its leader tells all peers."""
+        """Return a shard's leader according to the local replica, or else according to heartbeats or a cached hint."""
         replica = self._replicas.get(shard)
         if replica is not None and not replica.health.failed:
             return self._node if replica.leads else self._followed(replica)
         return self._liveness.leader_of(shard, self._connected) or self._router.hinted(shard)
 
     def is_led(self, shard: ShardId) -> bool:
-        """Whether a shard is known to have a leader. A hint does not count: it outlives a leader that has no successor."""
+        """Return whether a shard is known to have a leader.
+
+        Hints are ignored, because they outlive a leader with no successor.
+        """
         replica = self._replicas.get(shard)
         if replica is not None and not replica.health.failed:
             return self.leader(shard) is not None
         return self._liveness.leader_of(shard, self._connected) is not None
 
     def _followed(self, replica: ShardReplica) -> NodeId | None:
-        """Who leads the shard of a local replica. Only voters have an election timeout: a learner keeps its leader until
-        another one writes to it. So heartbeats speak for a learner.
+        """Return the leader of a local replica's shard.
+
+        A learner has no election timeout, so it keeps a stale leader until another one contacts it. Heartbeats are used
+        instead.
         """
         configuration = replica.raft.configuration
         if replica.replica in configuration.voters or replica.replica in configuration.outgoing:
@@ -76,22 +85,22 @@ class Routes:
 
     @property
     def _reachable(self) -> set[NodeId]:
-        """The peers that can be sent to, are heard, and answer."""
+        """The peers that are connected, send heartbeats and reply to them."""
         return self._liveness.reachable(self._connected)
 
     def reaches(self, node: NodeId) -> bool:
-        """Whether a peer can be sent to, is heard, and answers."""
+        """Return whether a peer is connected, sends heartbeats and replies to them."""
         return node in self._reachable
 
     def reached(self, shard: ShardId) -> NodeId | None:
-        """Who leads a shard, if that is known and can be sent to from here."""
+        """Return a shard's leader if it is known and reachable from this node."""
         leader = self.leader(shard)
         return leader if leader == self._node or leader in self._reachable else None
 
     def locate(self, shard: ShardId) -> NodeId | None:
-        """Where the leader of a shard is believed to be, for a client that uses it; None when no candidate is reachable."""
+        """Return the node to which a client's operation for a shard should be sent, or None if no candidate is reachable."""
         replica = self._replicas.get(shard)
-        if replica is not None and replica.health.failed:  # it knows no leader any more, and can only refuse
+        if replica is not None and replica.health.failed:  # a failed replica knows no leader and can only reject
             return self._liveness.leader_of(shard, self._reachable) or self._node
         if replica is not None and replica.leads:
             return self._node
@@ -108,10 +117,10 @@ class Routes:
             return None
         return self._router.any_replica_for(shard, reachable)
 
-    # -- what goes there ---------------------------------------------------------------------------------------------
+    # -- delivering operations ---------------------------------------------------------------------------------------
 
     def forward(self, node: NodeId, shard: ShardId, stream: int, operations: list[Operation]) -> None:
-        """Hand operations of a local stream to a node, which may be this one."""
+        """Send operations of a local stream to a node, which may be this one."""
         if node == self._node:
             self.submit_here(shard, (node, stream), operations)
         elif node in self._connected:
@@ -119,7 +128,7 @@ class Routes:
             self._turn.send_now(node, ForwardItem(shard, stream, operations, traced))
 
     def grant(self, node: NodeId, shard: ShardId, stream: int, watch: int, credit_bytes: int) -> None:
-        """Hand credit of a watch to a node, which may be this one."""
+        """Send flow control credit for a watch to a node, which may be this one."""
         if node != self._node:
             if node in self._connected:
                 self._turn.send_now(node, GrantItem(shard, stream, watch, credit_bytes))
@@ -127,7 +136,7 @@ class Routes:
         self.grant_here(shard, (node, stream), watch, credit_bytes)
 
     def grant_here(self, shard: ShardId, stream: StreamKey, watch: int, credit_bytes: int) -> None:
-        """Give credit of a watch to this node's replica of a shard. The viewer may catch up at once."""
+        """Pass credit for a watch to the local replica of a shard, which may immediately send the viewer pending deltas."""
         replica = self._replicas.get(shard)
         if replica is not None:
             self._turn.complete = len(self._turn.batch.operations)
@@ -137,7 +146,7 @@ class Routes:
                 self._contain(replica, error)
 
     def submit_here(self, shard: ShardId, stream: StreamKey, operations: list[Operation]) -> None:
-        """Give operations to this node's replica of a shard, or refuse them."""
+        """Submit operations to the local replica of a shard, or reject them."""
         replica = self._replicas.get(shard)
         if replica is None:
             error = StaleRoute(
@@ -162,13 +171,13 @@ class Routes:
         self._schedule.moved[shard] = None
 
     def commits(self, replica: ShardReplica) -> bool:
-        """Whether the voters of a shard that this node reaches, and whose disks have room, are a quorum."""
+        """Return whether the reachable voters of a shard that have free disk space form a quorum."""
         now, node_of = replica.raft.configuration, replica.members.node_of
         able = frozenset(self._reachable | {self._node}).difference(self.full_nodes)
         return has_quorum(able, list(map(node_of, now.voters)), list(map(node_of, now.outgoing)))
 
     def _refuse_commands(self, stream: StreamKey, operations: list[Operation], full: str) -> list[Operation]:
-        """Refuse what would write; returns what only reads, and erasures, which make room."""
+        """Reject the operations that need disk space. Returns the others, such as reads and erasures."""
         failure = failure_of(StorageFull(full, retry_after_ms=1000))
         for operation in operations:
             if operation.kind in FILLING:

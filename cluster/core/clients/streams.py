@@ -1,14 +1,14 @@
-"""The client streams that end at this node: routes their operations, keeps their watches, and answers when a peer is lost.
+"""The client streams that are connected to this node: routes their operations, tracks their watches and handles peer failures.
 
-An operation goes to its shard's leader, here or one hop away. Reads that any replica may answer are answered here if this node
-has a replica. An operation that went to a peer is remembered until it is answered. If the peer or its leadership is lost, the
-client is told that the outcome is unknown, and the session protocol makes a repeat safe.
+An operation goes to its shard's leader, which is local or one hop away. A read that any replica may serve is served locally if
+possible. A forwarded operation is tracked until its response arrives. If the peer fails or loses leadership, the client
+receives an unknown outcome, and the session protocol makes its retry safe.
 
-Watches survive: a watch is opened again at the next leader, from the last position that passed through here, and the client
-sees its deltas continue.
+Watches survive failovers. A watch is reopened at the new leader from the last position that passed through this node, so the
+client sees an uninterrupted stream of deltas.
 
-Invariant: every operation is answered exactly once. A watch that is not open yet shares the answer of its UNWATCH. The deltas
-of a watch leave in order, and each starts where the last one ended.
+Invariant: every operation gets exactly one response. A watch that is not yet open shares the response to its UNWATCH. The
+deltas of a watch are delivered in order, and each starts where the previous one ended.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ from cluster.shard.refusals import failure_for_clients
 
 WATCHES_PER_STREAM_MAX = 10_000
 WATCHES_SERVED_AT_ONCE = 256
-"""Watches in crowds that are passed something in one turn."""
+"""The maximum number of watch group members that are served per turn."""
 DELTAS_PASSED_AT_ONCE = 4_096
-"""Deltas that these are passed together, about. One that waited for long may lack hundreds of deltas."""
+"""The approximate limit on deltas delivered to those members per turn. A lagging member may be missing hundreds."""
 _OF_WATCHES = frozenset((Kind.WATCH, Kind.UNWATCH, Kind.ARGUMENTS, Kind.PRESENT))
 _RETRY_REASONS = frozenset((NotLeader.reason, StaleRoute.reason, Unavailable.reason, Overloaded.reason, CodeMissing.reason))
 _STREAM_FAILED = failure_of(Unavailable("an error in Moot has failed this stream", applied=Applied.UNKNOWN, retry_after_ms=100))
@@ -59,14 +59,16 @@ _STREAM_FAILED = failure_of(Unavailable("an error in Moot has failed this stream
 
 Event = Reply | Delta
 Owner = Callable[[int, list[Event], float], None]
-"""A part of this node that is a client itself. It takes the number of its stream, what came for it, and the time."""
+"""The callback of a local component that acts as a client. It receives the stream number, the events and the time."""
 
 
 @dataclass(slots=True)
 class LocalStream:
-    """One client stream. `out_*` is what the current turn delivers to it. owner: the part of this node that it belongs to.
+    """The state of one client stream that is connected to this node.
 
-    ended: watches that are over, each with its shard. The replica here may still answer them, until its next step.
+    owner: the local component that uses the stream, or None for an external client.
+    out_deltas, out_replies: the events to deliver in the current turn.
+    ended: recently ended watches, with their shards. The local replica may still respond to them until its next step.
     """
 
     owner: Owner | None = None
@@ -81,32 +83,36 @@ class LocalStream:
 
 
 class LiveWatches(Protocol):
-    """Serves watches of aggregates, which have no leader: `cluster.core.clients.live_queries`."""
+    """The interface to live queries: watches of aggregates, which span all shards and so have no single leader.
+
+    `cluster.core.clients.live_queries` implements it.
+    """
 
     def owns(self, number: int, watch: int) -> bool:
-        """Whether a stream has such a watch with this id."""
+        """Return whether this watch of a stream is a live query."""
         ...
 
     def submit(self, number: int, operation: Operation) -> None:
-        """Take an operation that opens such a watch, or concerns one."""
+        """Accept an operation that opens or modifies a live query's watch."""
         ...
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
-        """Let more deltas flow to one."""
+        """Add flow control credit to a watch."""
         ...
 
     def fail(self, number: int, failure: Failure) -> None:
-        """End the watches of a stream, and tell its client why."""
+        """End all watches of a stream, and send `failure` to its client."""
         ...
 
     def leave(self, number: int) -> None:
-        """A stream is closed, and its watches end."""
+        """Remove the watches of a closed stream."""
         ...
 
 
 class Streams:
-    """All client streams of this node. Their numbers are not reused after a restart: a leader may still send answers for
-    streams of the earlier process.
+    """The registry of this node's client streams, which routes their operations and delivers their responses and deltas.
+
+    Stream numbers are not reused after a restart, because a leader may still send responses for the previous process.
     """
 
     def __init__(self, context: CoreContext, routes: Routes) -> None:
@@ -121,7 +127,10 @@ class Streams:
         self._next = first_stream(context.liveness.generation) + 1
         self._inflight = InflightOperations()
         self._new_leaders: dict[ShardId, NodeId] = {}
-        """Leaders that changed since the last deliveries. After a failure that is thousands of shards in one turn."""
+        """Leader changes since the last `deliveries` call.
+
+        They are batched because a failure can cause thousands in one turn.
+        """
         self._by_shard: dict[ShardId, dict[tuple[int, int], Watch]] = {}
         self._presence = PresenceForwarder(routes.forward)
         self._schedule = context.schedule
@@ -130,13 +139,13 @@ class Streams:
         self._ticked_ms = 0.0
         self._touched: set[int] = set()
         self._answered_here: dict[int, Callable[[int, Operation], None]] = {}
-        """Kinds of operations that a part of this node takes, because no single leader can answer them."""
+        """The local handlers for operation kinds that no single leader can serve."""
         self.clients = 0
-        """Open streams that belong to no part of this node."""
+        """The number of open streams of external clients."""
         self.live: LiveWatches
-        """Sets itself here."""
+        """Assigned by `LiveQueries` when it is constructed."""
 
-    # -- the gateway's side ------------------------------------------------------------------------------------------
+    # -- interface for the gateway -----------------------------------------------------------------------------------
 
     def open(self, owner: Owner | None = None, watches_max: int = WATCHES_PER_STREAM_MAX) -> int:
         number = self._next
@@ -146,7 +155,7 @@ class Streams:
         return number
 
     def watches_held(self) -> Counter[str]:
-        """The watches of clients, by principal. All of a stream count for whoever has its first one."""
+        """Count client watches by principal. All watches of a stream are attributed to the principal of its first watch."""
         held: Counter[str] = Counter()
         for stream in self._streams.values():
             if stream.watches and stream.owner is None:
@@ -154,11 +163,11 @@ class Streams:
         return held
 
     def answer_here(self, kind: Kind, take: Callable[[int, Operation], None]) -> None:
-        """Give all operations of a kind to `take`, with the streams on which they came."""
+        """Register `take` as the local handler for all operations of a kind. It also receives the stream number."""
         self._answered_here[kind.value] = take
 
     def close(self, number: int) -> set[NodeId]:
-        """Forget a stream; returns the nodes that may hold watches of it."""
+        """Close a stream. Returns the nodes that may still hold its watches."""
         stream = self._streams.pop(number, None)
         if stream is None:
             return set()
@@ -170,19 +179,19 @@ class Streams:
         return stream.nodes
 
     def submit(self, number: int, operations: list[Operation], now_ms: float) -> None:
-        """Route a batch: one group a shard, in order."""
+        """Route a batch of operations, grouping them by shard and preserving their order."""
         stream = self._streams.get(number)
         if stream is None:
             return
         if stream.ended:
             for operation in operations:
                 if operation.kind != Kind.UNWATCH:
-                    stream.ended.pop(operation.id, None)  # the id is used anew
+                    stream.ended.pop(operation.id, None)  # the ID is being reused
         groups: dict[ShardId, list[Operation]] = {}
-        opening: dict[int, list[Operation]] = {}  # by watch: what opens it in this batch, and changes its arguments
-        withdrawn: set[int] = set()  # identities of operations whose watches end in the batch that opens them
+        opening: dict[int, list[Operation]] = {}  # per watch, this batch's operations that open it or change its arguments
+        withdrawn: set[int] = set()  # `id()` of operations whose watch is opened and closed in this batch
         space, key = "", ""
-        group: list[Operation] | None = None  # where the last command went: mostly the next one is for the same document
+        group: list[Operation] | None = None  # the previous command's group; the next usually targets the same document
         for operation in operations:
             kind = operation.kind
             if group is not None and operation.key == key and operation.space == space and kind in COMMAND_KINDS:
@@ -226,38 +235,40 @@ class Streams:
             self._send(number, shard, gathered, now_ms)
 
     def _is_live(self, number: int, operation: Operation) -> bool:
-        """Whether this concerns a watch of an aggregate."""
+        """Return whether an operation concerns the watch of a live query."""
         if operation.kind == Kind.WATCH:
             return not operation.key
         return self.live.owns(number, operation.id if operation.kind == Kind.UNWATCH else operation.watch)
 
     def _reads(self, shard: ShardId, operation: Operation) -> bool:
-        """Whether this node can answer a read. Only leaders bring shelved documents back, and know of a position whether its
-        document is missing or still on its way.
+        """Return whether the local replica can serve a read.
+
+        Only a leader can load a cold document, or determine whether the document at a position is missing or merely not
+        replicated yet.
         """
         replica = self._replicas.get(shard)
         try:
             if replica is None or not replica.is_member or replica.health.failed:
                 return False
             if operation.consistency == Consistency.AT_LEAST:
-                position = Position(operation.epoch, operation.index)  # entries reach followers a little later
+                position = Position(operation.epoch, operation.index)  # followers lag slightly behind the leader
                 return replica.cache.has_living(operation.space, operation.key, position)
             return not replica.cache.is_shelved(operation.space, operation.key)
         except StorageDamaged:
-            return True  # the read finds that out
+            return True  # the read will report the corruption
 
     def submit_to(self, number: int, shard: ShardId, operation: Operation, now_ms: float) -> None:
-        """Send an operation to a shard's leader whatever it is about."""
+        """Send an operation to the leader of `shard`, regardless of its key."""
         if number in self._streams:
             self._send(number, shard, [operation], now_ms)
 
     def withdraw(self, number: int, operation: int) -> None:
-        """Nobody waits for the answer to this operation any more."""
+        """Stop waiting for the response to an operation."""
         for node in self._streams[number].nodes:
             self._inflight.take(node, number, operation)
 
     def submit_to_node(self, number: int, node: NodeId, operation: Operation, now_ms: float) -> None:
-        """Send a call of an operator to another node, or answer that there is no connection to it."""
+        """Forward an admin request to another node, or fail it if that node is unreachable."""
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -269,14 +280,14 @@ class Streams:
         self.reply(number, Reply(operation.id, failure=failure_of(error)))
 
     def reply(self, number: int, reply: Reply) -> None:
-        """Answer an operation that never left this node."""
+        """Respond to an operation that was handled locally."""
         stream = self._streams.get(number)
         if stream is not None:
             stream.out_replies.append(reply)
             self._touched.add(number)
 
     def tell(self, number: int, delta: Delta) -> None:
-        """Pass on a change that this node has found out."""
+        """Deliver a delta that was produced locally."""
         stream = self._streams.get(number)
         if stream is not None:
             stream.out_deltas.append(delta)
@@ -301,8 +312,9 @@ class Streams:
             self._failover.add(number, known, self._ticked_ms)
 
     def deliveries(self, now_ms: float) -> list[tuple[int, list[Event]]]:
-        """Everything that became ready for clients since the last call; deltas before replies. The parts of this node get what
-        is theirs here, and what they answer to clients leaves too.
+        """Return the events that became ready for clients since the last call, with deltas before replies.
+
+        Events for internal streams are passed to their owners here, and any resulting events for clients are included.
         """
         if self._new_leaders:
             self._give_up(self._inflight.take_misled(self._new_leaders))
@@ -325,10 +337,10 @@ class Streams:
                     stream.owner(number, events, now_ms)
         return out
 
-    # -- answers -----------------------------------------------------------------------------------------------------
+    # -- responses ---------------------------------------------------------------------------------------------------
 
     def answered(self, number: int, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float) -> None:
-        """A leader (`node`, possibly this one) has something for a stream, or for its shard's crowds."""
+        """Handle deltas and replies from the leader on `node`, which may be local, for a stream or a shard's watch groups."""
         if number <= 0:
             self._schedule.parts_called = True
             self._crowds.arrived(node, ShardId(crowds_of(number)), deltas)
@@ -346,7 +358,7 @@ class Streams:
         self, number: int, stream: LocalStream, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float
     ) -> None:
         if self._crowds.busy:
-            for watch in self._crowds.late_of(number):  # the client must not see an answer before the change
+            for watch in self._crowds.late_of(number):  # the client must not see a response before the change that it caused
                 self._serve_member(number, watch, now_ms)
         for delta in deltas:
             self._on_delta(number, stream, node, delta, now_ms)
@@ -362,16 +374,19 @@ class Streams:
                 stream.out_replies.append(self._page(stream, reply))
             elif reply.id in stream.arguments:
                 stream.out_replies.append(self._arguments_answered(number, stream, reply, now_ms))
-            elif reply.id and reply.id not in stream.ended:  # 0 is what nobody waits for
+            elif reply.id and reply.id not in stream.ended:  # ID 0 means that no response is expected
                 stream.out_replies.append(reply)
 
     def _take_remote(self, number: int, stream: LocalStream, node: NodeId, replies: list[Reply]) -> list[Reply]:
-        """Replies that are still waited for; one that was given up on was answered already. They also teach who leads."""
+        """Return the replies that are still awaited, and cache their routing hints.
+
+        Abandoned operations were already answered.
+        """
         taken = []
         for reply in replies:
             shard = self._inflight.take(node, number, reply.id)
             if shard is None:
-                if reply.id in stream.watches:  # it was asked for twice
+                if reply.id in stream.watches:  # the watch was requested twice
                     taken.append(reply)
                 continue
             taken.append(reply)
@@ -396,13 +411,13 @@ class Streams:
             if watch.opening:
                 self._end_everywhere(number, watch)
         elif (delta.epoch, delta.index) < (watch.epoch, watch.index):
-            self._give_back(node, number, watch, delta)  # of an earlier subscription: the client has more already
+            self._give_back(node, number, watch, delta)  # from an earlier subscription: the client is already further ahead
             return
         elif not delta.reset and (began := (delta.from_epoch, delta.from_index, delta.from_arguments)) != watch.held:
             if watch.opening and began != watch.opened_at:
-                return  # of an earlier subscription: this one begins where the client is
+                return  # from an earlier subscription: the current one starts at the client's position
             if (delta.epoch, delta.index, delta.arguments) >= watch.held:
-                # something between was lost; or it was opened twice, and this shows presence
+                # Either a delta was lost, or the watch was opened twice and this delta carries presence.
                 self._failover.add(number, watch, now_ms)
             else:
                 self._give_back(node, number, watch, delta)
@@ -416,8 +431,9 @@ class Streams:
             self._crowds.place((number, delta.watch), watch, delta.crowd)
 
     def _serve_member(self, number: int, watch: Watch, now_ms: float) -> int:
-        """Pass on what a watch lacks of what its crowd was sent, and return how much that was. If its client takes no more, it
-        leaves the crowd.
+        """Deliver the deltas of its watch group that a watch is missing, and return their number.
+
+        A watch that runs out of credit leaves the group.
         """
         key = (number, watch.operation.id)
         lacking = self._crowds.take(key, watch)
@@ -426,7 +442,7 @@ class Streams:
                 break
             if watch.credit_bytes <= 0:
                 self._crowds.leave(key, watch)
-                if watch.opening:  # the answer would be ignored, and credit withheld for ever
+                if watch.opening:  # otherwise the reply would be ignored and the credit withheld indefinitely
                     self._failover.add(number, watch, now_ms)
                 else:
                     watch.node, watch.starved = None, True
@@ -436,15 +452,15 @@ class Streams:
         return len(lacking)
 
     def _give_back(self, node: NodeId, number: int, watch: Watch, delta: Delta) -> None:
-        """The leader has charged the watch for a delta that the client will not see, and nobody else would ever grant that."""
+        """Refund the credit for a delta that the leader has charged for but that the client will never see or grant back."""
         self._routes.grant(node, watch.shard, number, delta.watch, delta.credit_bytes)
 
     def _on_watch_reply(self, number: int, stream: LocalStream, node: NodeId, reply: Reply, now_ms: float) -> None:
         watch = stream.watches[reply.id]
         if watch.node != node:
-            return  # of an earlier subscription
+            return  # from an earlier subscription
         if reply.failure is None and not watch.opening:
-            # The reply before was to an earlier request. What was granted since may have come too early for this one.
+            # The previous reply was for an earlier request, so credit granted since then may have arrived before this one.
             self._failover.add(number, watch, now_ms)
             return
         if reply.failure is None:
@@ -462,15 +478,15 @@ class Streams:
             watch.outdated_requests -= 1
             self._failover.add(number, watch, now_ms)
         else:
-            self._end(number, watch, reply.failure, everywhere=True)  # it may have been asked for again since then
+            self._end(number, watch, reply.failure, everywhere=True)  # it may have been requested again since
 
-    # -- loss --------------------------------------------------------------------------------------------------------
+    # -- failure handling --------------------------------------------------------------------------------------------
 
     def fail(self, number: int, error: Exception, in_hand: Iterable[Event] = ()) -> None:
-        """Fail a stream after an unexpected exception in the work for it, or raise the error if it concerns the node.
+        """Fail a stream after an unexpected exception in work for it. Re-raises the error if it cannot be contained.
 
-        Its watches end. The replies `in_hand` may be lost, so their operations get an unknown outcome, once. The client repeats
-        both, as after the loss of a connection.
+        The stream's watches end. The replies in `in_hand` may be lost, so each of their operations fails once with an unknown
+        outcome. The client retries both, as it does after losing a connection.
         """
         reporter, stream = self._containment.admit(error), self._streams.get(number)
         with self._containment.node_wide:
@@ -490,14 +506,14 @@ class Streams:
                 self.reply(number, Reply(operation, failure=_STREAM_FAILED))
 
     def node_lost(self, node: NodeId, now_ms: float) -> None:
-        """The answers that `node` owed us may be lost."""
+        """Fail the operations in flight to `node` and reopen its watches, because its responses may be lost."""
         self._router.forget_node(node)
         self._give_up(self._inflight.take_all(node))
         for watches in self._by_shard.values():
             self._reopen_where(watches, lambda watch: watch.node == node, now_ms)
 
     def leader_changed(self, shard: ShardId, leader: NodeId | None, now_ms: float) -> None:
-        """A local replica saw another leader: what waits at the old one will not be answered by it."""
+        """Handle a leader change seen by a local replica. The former leader will not respond to pending operations."""
         if leader is None:
             return
         self._router.hint(shard, leader)
@@ -507,9 +523,7 @@ class Streams:
             self._reopen_where(watches, lambda watch: watch.node not in (None, leader), now_ms)
 
     def tick(self, now_ms: float) -> None:
-        """Open watches again that lost their leader, and serve those in crowds, some in each turn; give up on operations that a
-        peer has sat on for too long.
-        """
+        """Reopen watches that lost their leader, serve watch groups, and time out forwarded operations, in bounded batches."""
         self._ticked_ms = now_ms
         if self._crowds.busy:
             self._serve_crowds(now_ms)
@@ -535,11 +549,14 @@ class Streams:
                 self._failover.add(number, unanswered, now_ms)
 
     def _is_served(self, shard: ShardId) -> bool:
-        """Whether a watch of this shard can be opened now, or its client can be sent to another gateway."""
+        """Return whether a watch on this shard can be opened now, or its client can be redirected to another gateway."""
         return self._routes.locate(shard) is not None or self._routes.unreachable_leaders.failure(shard) is not None
 
     def _end(self, number: int, watch: Watch, failure: Failure, *, everywhere: bool = False) -> None:
-        """A watch is over, and whoever has it is told why. everywhere: so is who was asked to serve it."""
+        """End a watch and send `failure` to its client.
+
+        With `everywhere`, also notify all nodes that were asked to serve it.
+        """
         stream, identifier = self._streams[number], watch.operation.id
         self._drop_watch(number, stream, identifier)
         if everywhere:
@@ -567,22 +584,22 @@ class Streams:
 
     @property
     def answered_some(self) -> bool:
-        """Whether `deliveries` has something."""
+        """Whether `deliveries` has events to return."""
         return bool(self._touched)
 
     @property
     def busy(self) -> bool:
-        """Whether `tick` has something to do in the next turn."""
+        """Whether `tick` has work in the next turn."""
         return self._crowds.busy
 
     @property
     def count(self) -> int:
-        """Streams that are open."""
+        """The number of open streams, including internal ones."""
         return len(self._streams)
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work."""
         return min(self._failover.deadline_ms, self._presence.deadline_ms)
 
     def _give_up(self, lost: list[tuple[int, int]]) -> None:
@@ -594,7 +611,7 @@ class Streams:
             stream = self._streams.get(number)
             if stream is not None and operation not in stream.watches:
                 stream.lists.pop(operation, None)
-                changed = stream.arguments.pop(operation, None) is not None  # the watch is opened again with the new ones
+                changed = stream.arguments.pop(operation, None) is not None  # the watch is reopened with the new arguments
                 self.reply(number, Reply(operation, 0, 0, b"", None if changed else failure))
 
     def _reopen_where(self, watches: dict[tuple[int, int], Watch], lost: Callable[[Watch], bool], now_ms: float) -> None:
@@ -603,7 +620,7 @@ class Streams:
                 self._failover.add(number, watch, now_ms)
 
     def _drop_watch(self, number: int, stream: LocalStream, identifier: int) -> Watch | None:
-        """A watch is over. Nothing is passed on of what those still answer who were asked to serve it."""
+        """Remove a watch. Late responses from nodes that were asked to serve it are discarded."""
         watch = stream.watches.pop(identifier, None)
         if watch is not None:
             for node in watch.asked:
@@ -622,7 +639,7 @@ class Streams:
         if shard != watch.shard:
             del self._by_shard[watch.shard][(number, operation.id)]
             self._by_shard.setdefault(shard, {})[(number, operation.id)] = watch
-            watch.shard = shard  # the one before was divided
+            watch.shard = shard  # the previous shard has split
         if self._routes.locate(watch.shard) is None:
             self._unserve(number, watch, self._routes.unreachable_leaders.failure(watch.shard), now_ms)
             return
@@ -641,10 +658,10 @@ class Streams:
                 watch = stream.watches.get(operation.id)
                 if watch is not None:
                     self._crowds.leave((number, operation.id), watch)
-                    operation.presence = watch.operation.presence  # its client may have shown something in the same frame
+                    operation.presence = watch.operation.presence  # the client may have updated its presence in the same frame
                     watch.ask(node)
                     stream.nodes.add(node)
-        if group and group[0].stays:  # a frame may end all that it has opened
+        if group and group[0].stays:  # empty if the frame closed every watch that it opened
             stream.nodes.add(node)
         if node != self._router.node:
             self._inflight.sent(node, number, shard, group, now_ms)
@@ -658,7 +675,7 @@ class Streams:
             watch = stream.watches.get(operation.id if change is None else change.watch)
             if watch is not None:
                 self._unserve(number, watch, away, now_ms)
-            if change is not None and away is None:  # the watch is opened with the new ones
+            if change is not None and away is None:  # the watch will be opened with the new arguments
                 stream.out_replies.append(Reply(operation.id))
             elif change is not None or watch is None:
                 stream.lists.pop(operation.id, None)
@@ -666,15 +683,17 @@ class Streams:
         self._touched.add(number)
 
     def _unserve(self, number: int, watch: Watch, away: Failure | None, now_ms: float) -> None:
-        """Nobody who could open this watch is reached: its client goes where somebody is, or it is tried again."""
+        """Handle a watch whose leader is unreachable: redirect its client with `away`, or wait for a leader."""
         if away is not None:
             self._end(number, watch, away, everywhere=True)
         else:
             self._failover.await_leader(number, watch, now_ms)
 
     def _register_watch(self, number: int, stream: LocalStream, operation: Operation, shard: ShardId, now_ms: float) -> bool:
-        """Whether the watch is to be sent to its leader. If it is open, the client has lost what was on its way: the watch goes
-        on from what the client has, and its document does not notice.
+        """Register a watch, and return whether to send it to the leader.
+
+        If the watch is already open, the client has lost the deltas in flight. The watch then resumes from the client's
+        position, and the document does not see a disconnect.
         """
         error: ClusterError | None = None
         before = stream.watches.get(operation.id)
@@ -699,8 +718,11 @@ class Streams:
         return True
 
     def _unwatch(self, number: int, stream: LocalStream, operation: Operation, unsent: list[Operation]) -> None:
-        """The operation's id is the watch's. The watch ends here and now; whoever serves it is told and does not answer. If it
-        was not open yet, this is its one answer too. unsent: what the same batch would open it with. None of that leaves.
+        """End the watch whose ID is `operation.id` immediately, and notify the serving node, which does not respond.
+
+        If the watch was not open yet, the reply to this operation is also its only response.
+
+        unsent: the operations in the same batch that would have opened the watch. They are never sent.
         """
         watch = self._drop_watch(number, stream, operation.id)
         self.reply(number, Reply(operation.id))
@@ -712,7 +734,7 @@ class Streams:
             self._end_everywhere(number, watch)
 
     def _end_everywhere(self, number: int, watch: Watch) -> None:
-        """Tell all nodes that serve the watch, or were asked to and may do so yet, that it is over."""
+        """Send UNWATCH to every node that serves the watch or may still open it."""
         for node in watch.asked:
             if node != self._router.node or watch.shard in self._replicas:
                 self._routes.forward(node, watch.shard, number, [watch.ending()])
@@ -725,9 +747,9 @@ class Streams:
         groups: dict[ShardId, list[Operation]],
         opening: dict[int, list[Operation]],
     ) -> None:
-        """The operation goes to whoever serves the watch; wherever it is opened next, it is opened with these arguments.
+        """Forward new arguments to the node that serves a watch, and keep them for when the watch is reopened.
 
-        opening: what this batch opens watches with.
+        opening: for each watch, the operations in this batch that open it.
         """
         watch = stream.watches.get(operation.watch)
         self._touched.add(number)
@@ -745,7 +767,10 @@ class Streams:
         groups.setdefault(watch.shard, []).append(operation)
 
     def _arguments_answered(self, number: int, stream: LocalStream, reply: Reply, now_ms: float) -> Reply:
-        """A leader took the arguments, or refused them; one that does not serve the watch leaves it to the next."""
+        """Handle a leader's response to new arguments.
+
+        If it no longer serves the watch, they apply when the watch is reopened.
+        """
         change = stream.arguments.pop(reply.id)
         watch = stream.watches.get(change.watch)
         if reply.failure is None or watch is None:
@@ -760,13 +785,13 @@ class Streams:
             watch.restore(change)
         for identifier, later in stream.arguments.items():
             if (later.watch, later.before[1]) == (change.watch, change.version):
-                stream.arguments[identifier] = later._replace(before=change.before)  # it may be refused too
+                stream.arguments[identifier] = later._replace(before=change.before)  # the later change may be rejected too
         return reply
 
     def _submit_list(
         self, number: int, stream: LocalStream, operation: Operation, groups: dict[ShardId, list[Operation]]
     ) -> None:
-        """A listing goes through the shards in order of their hashes; its page token says where it stands."""
+        """Route a listing to the shard that its page token points to. Listings traverse shards in hash order."""
         try:
             check_may_list(self._metadata, self._programs, operation.space, operation.principal)
             listing = listing_of(operation.page_token, self._router.map)
@@ -779,7 +804,7 @@ class Streams:
         groups.setdefault(listing.shard, []).append(inner)
 
     def _page(self, stream: LocalStream, reply: Reply) -> Reply:
-        """Point the page's token at the rest of this shard, or at the next one."""
+        """Rewrite the page's token to point to the rest of this shard, or to the next shard."""
         listing = stream.lists.pop(reply.id)
         if reply.failure is not None:
             return reply

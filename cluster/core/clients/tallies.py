@@ -1,12 +1,13 @@
-"""Merges what the clients of this node add to tallies.
+"""Coalesces the increments that this node's clients make to tallies.
 
-Of each tally one sum is on its way, as one message to its document. What comes meanwhile waits for the next one. So a document
-gets a few messages for a crowd, and the work for each client is done where it is connected.
+For each tally, at most one sum is in flight, as a single message to its document. Increments that arrive in the meantime join
+the next sum. A document thus receives few messages even from many clients, and the per-client work stays on the gateway's node.
 
-The node sends sums in a session of its own, so each runs once, also if leaders change. Nobody else remembers who has added. If
-this node dies, its clients do not know whether what they had on its way counts, and do not repeat it.
+The node sends sums in its own session, so each is applied once, even across leader changes. Individual increments are not
+deduplicated. If this node crashes, its clients cannot know whether their increments in flight were counted, and do not retry
+them.
 
-Invariant: an addition that is acknowledged counts exactly once, every other one at most once.
+Invariant: an acknowledged increment is counted exactly once, and any other at most once.
 """
 
 from __future__ import annotations
@@ -45,14 +46,14 @@ from cluster.shard.apply.answers import failure_of_outcome
 from cluster.shard.model.entries import ADDERS
 
 SETTINGS: Final = Settings(operation_timeout_ms=5_000, reply_timeout_ms=15_000, lost_reply_ms=15_000)
-"""Streams answer each operation within 10 s."""
+"""The session's timeouts. `Streams` responds to every operation within 10 s."""
 
 _Place = tuple[str, str, str]
-"""Space, key, and the name of the tally."""
+"""The address of a tally: space, key and tally name."""
 
 
 class Amount(Struct):
-    """The payload of an ADD."""
+    """The payload of an ADD operation: the amount by which to increment a tally."""
 
     by: int = 1
 
@@ -61,7 +62,11 @@ _amount_of = msgspec.json.Decoder(Amount).decode
 
 
 class _Sum:
-    """One message. by: how much each principal adds. waiting: the operations that are answered with it."""
+    """A batch of coalesced increments to one tally, sent as a single message.
+
+    by: the total increment of each principal.
+    waiting: the operations to respond to when the message completes.
+    """
 
     __slots__ = ("by", "total", "waiting")
 
@@ -71,12 +76,12 @@ class _Sum:
         self.waiting: list[tuple[int, Operation]] = []
 
     def takes(self, who: str, amount: int) -> bool:
-        """Whether the message has room for this."""
+        """Return whether this increment fits within the limits of one message."""
         return self.total + amount <= ADDED_MAX and (who in self.by or len(self.by) < ADDERS_MAX)
 
 
 class TallyCoalescer:
-    """What clients of this node add."""
+    """A background task that coalesces local clients' increments of each tally into one message at a time."""
 
     def __init__(self, context: CoreContext, streams: Streams) -> None:
         self._metadata = context.metadata
@@ -85,35 +90,35 @@ class TallyCoalescer:
         self._streams = streams
         streams.answer_here(Kind.ADD, lambda number, operation: self._arrived.append((number, operation)))
         self._arrived: list[tuple[int, Operation]] = []
-        """What clients add, with their streams, until the next turn."""
+        """The increments received since the last tick, with their stream numbers."""
         self._number = 0
-        """The stream on which sums are sent."""
+        """The number of the internal stream that carries the sums."""
         self._session = b""
         self._sessions = 0
         self._machine: ClientSession | None = None
         self._now_ms = 0.0
         self._sums: dict[_Place, deque[_Sum]] = {}
         self._sent: dict[int, _Place] = {}
-        """By ticket: the tallies whose first sum is on its way."""
+        """The tallies whose first sum is in flight, by ticket."""
         self._ready: dict[_Place, None] = {}
-        """The tallies whose first sum may leave."""
+        """The tallies whose first sum is ready to be sent."""
         self._last_ticket = 0
         self._stirred = False
-        """Whether something was sent outside of a turn."""
+        """Whether the session was stepped outside `tick`, and so may have sent something."""
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn has to send something."""
+        """Whether the next turn has something to send."""
         return bool(self._arrived or self._ready or self._stirred)
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do, whatever arrives."""
+        """When the session's next timer fires."""
         wake_at_ms = None if self._machine is None else self._machine.wake_at_ms
         return math.inf if wake_at_ms is None else wake_at_ms
 
     def tick(self, now_ms: float) -> None:
-        """Merge what has arrived, and send the sums that nothing is before."""
+        """Coalesce new increments, and send the next sum of each tally that has none in flight."""
         if not self.busy and now_ms < self.deadline_ms:
             return
         self._now_ms = now_ms
@@ -128,15 +133,15 @@ class TallyCoalescer:
             self._step(TimeReached())
 
     def _received(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
-        """Take the answers to sums."""
+        """Handle responses to sums."""
         self._now_ms = now_ms
         self._step(Received(events))
         self._stirred = True
 
     def _merge(self, number: int, operation: Operation) -> None:
-        """Put an addition into the newest sum of its tally."""
+        """Add an increment to the newest sum of its tally."""
         if not self._metadata.current.upgraded:
-            self._send_alone(number, operation)  # older replicas do not know sums
+            self._send_alone(number, operation)  # replicas on older releases do not support sums
             return
         try:
             amount = _amount_of(operation.payload).by
@@ -152,14 +157,17 @@ class TallyCoalescer:
             sums = self._sums[place] = deque([_Sum()])
             self._ready[place] = None
         elif (len(sums) == 1 and place not in self._ready) or not sums[-1].takes(who, amount):
-            sums.append(_Sum())  # the first one is on its way, or the last one is full
+            sums.append(_Sum())  # the first sum is in flight, or the last one is full
         newest = sums[-1]
         newest.by[who] = newest.by.get(who, 0) + amount
         newest.total += amount
         newest.waiting.append((number, operation))
 
     def _send_alone(self, number: int, operation: Operation) -> None:
-        """Send an addition as a message of its client. The gateway has the operation too, and repeats what is no addition."""
+        """Send an increment as an ordinary message from its client.
+
+        It sends a copy, because the gateway shares the operation and would retry it if its kind were no longer ADD.
+        """
         self._streams.submit(number, [msgspec.structs.replace(operation, kind=Kind.SEND.value)], self._now_ms)
 
     def _intent(self, place: _Place) -> Intent:
@@ -170,7 +178,7 @@ class TallyCoalescer:
         return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload)
 
     def _answered(self, ticket: int, reply: Reply) -> None:
-        """A sum was answered: tell its clients, and let the next one leave."""
+        """Respond to the clients of a completed sum, and release the next sum."""
         place = self._sent.pop(ticket)
         sums = self._sums[place]
         done = sums.popleft()
@@ -182,7 +190,7 @@ class TallyCoalescer:
             missing = reply.failure.reason == UnknownDocument.reason
             for number, operation in done.waiting:
                 if missing:
-                    self._send_alone(number, operation)  # which may create the document
+                    self._send_alone(number, operation)  # an ordinary message may create the document
                 else:
                     self._streams.reply(number, Reply(operation.id, failure=reply.failure))
             return
@@ -222,13 +230,13 @@ class TallyCoalescer:
             self._connect()
 
     def _connect(self) -> None:
-        """The way to the leaders is always open. Whatever is not answered is sent again."""
+        """Mark the session as connected, which resends unanswered sums. The local route to the leaders is always available."""
         assert self._machine is not None
         self._session = self._machine.session
         self._step(Connected(StreamLimits(), self._session))
 
     def _make_session(self) -> bytes:
-        """A name that no other session has: no process has the same generation of the same node."""
+        """Return a unique session ID. It is derived from the node's name and boot generation, which no other process shares."""
         self._sessions += 1
         unique = blake2b(f"{self._origin} {self._sessions}".encode(), digest_size=RANDOM_BYTES).digest()
         return new_identity(self._cluster_time.read(self._now_ms), unique)

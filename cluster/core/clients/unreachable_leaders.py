@@ -1,15 +1,15 @@
-"""Redirects clients to another gateway when this node does not reach the leader of their shard, and other nodes do.
+"""Redirects clients to another gateway when this node cannot reach their shard's leader but other nodes can.
 
-A network can break between two nodes while all others hear both. The shard then has a leader, and only one gateway's clients
-cannot reach it. When a client wants such a shard, this node asks its peers: once for all its clients, and again every half
-election timeout until it reaches the leader. An answer counts only if the peer itself has just heard the leader: a dead leader
-is as silent to the peers as it is here.
+In a partial network partition, only the link between two nodes fails. The shard keeps its leader, but the clients of one
+gateway cannot reach it. When a client needs such a shard, this node queries its peers, once for all its clients, and repeats
+the query every half election timeout until it reaches the leader. A reply counts only if the peer has just had contact with the
+leader, so a dead leader is not mistaken for a failed link.
 
-A node that hears no majority of the cluster gets no such answers. It assumes that a leader, if there is one, is among the nodes
-that it does not hear.
+A node that cannot reach a majority of the cluster gets no such replies. It assumes that the leader, if there is one, is among
+the nodes that it cannot reach.
 
-Invariant: no client is redirected while this node reaches the leader, nor before it has missed the leader for an election
-timeout. Nothing is sent while no leader is missed.
+Invariant: a client is redirected only after the leader has been unreachable for an election timeout. No messages are sent while
+all leaders are reachable.
 """
 
 from __future__ import annotations
@@ -25,20 +25,21 @@ from cluster.session.operations import Failure
 from cluster.shard.messages.ready import ReachItem, ReachReply, ReachRequest
 
 NAMED_MAX = 5
-"""Gateways that a client is told."""
+"""The maximum number of gateways in a redirect."""
 ASKED_MAX = 4_096
-"""Shards that a peer is asked about at a time."""
+"""The maximum number of shards in one query to a peer."""
 RETRY_AFTER_MS = 250
-"""For clients that know no other gateway, or cannot go there."""
+"""The retry delay for clients that do not know another gateway or cannot switch to it."""
 _NEVER = float("inf")
 
 
 @dataclass(slots=True)
 class _Missed:
-    """A shard whose leader somebody wanted and this node did not reach since `since_ms`.
+    """The redirect state for a shard that a client needs and whose leader has been unreachable since `since_ms`.
 
-    told: by peer, what it reaches, how many nodes it does not hear, and when it said so. failures: what clients are told, each
-    beginning with another of the equally good gateways; empty while there is nothing better than to wait.
+    told: each peer's latest reply: the term, the leader, the number of nodes that the peer cannot reach, and the arrival time.
+    failures: the redirect errors for clients, each starting with a different one of the best gateways. Empty while clients
+    should wait on this node.
     """
 
     since_ms: float
@@ -48,10 +49,11 @@ class _Missed:
 
 
 class UnreachableLeaders:
-    """One node's part.
+    """A background task that detects partial network partitions and redirects clients to gateways that can reach the leader.
 
-    reached: the shard's leader if this node can send to it and hears it. patience_ms: an election timeout. began_ms: the start
-    of the process, before which nobody could be heard.
+    reached: returns a shard's leader if it is reachable from this node.
+    patience_ms: the election timeout.
+    began_ms: the start time of this process, before which no heartbeat could arrive.
     """
 
     def __init__(
@@ -75,16 +77,16 @@ class UnreachableLeaders:
         self._wanted: dict[ShardId, None] = {}
         self._missed: dict[ShardId, _Missed] = {}
         self._due_ms = _NEVER
-        self.busy = False  # see `deadline_ms`
+        self.busy = False  # `deadline_ms` signals pending work instead
 
     def want(self, shard: ShardId) -> None:
-        """Somebody wants a shard whose leader is not known to be reached."""
+        """Record that a client needs a shard whose leader is not known to be reachable."""
         if shard not in self._missed:
             self._wanted[shard] = None
             self._schedule.parts_called = True
 
     def failure(self, shard: ShardId) -> Failure | None:
-        """What tells a client of this shard where to go; None while it does better to wait here."""
+        """Return the redirect error for a client of this shard, or None if the client should wait on this node."""
         missed = self._missed.get(shard) if self._missed else None
         if missed is None or not missed.failures:
             return None
@@ -93,16 +95,16 @@ class UnreachableLeaders:
 
     @property
     def sends_away(self) -> bool:
-        """Whether clients of any documents do better at another gateway. What operators ask of shard 0 does not count."""
+        """Whether clients of any data shard are being redirected. Admin requests to the system shard do not count."""
         return any(missed.failures for shard, missed in self._missed.items() if shard != SYSTEM_SHARD)
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work."""
         return -_NEVER if self._wanted else self._due_ms
 
     def tick(self, now_ms: float) -> None:
-        """Ask about shards that are newly wanted, and again about all that are still missed."""
+        """Query peers about newly needed shards, and periodically about all whose leader is still unreachable."""
         if not self._wanted and now_ms < self._due_ms:
             return
         asked = self._wanted
@@ -125,7 +127,7 @@ class UnreachableLeaders:
             self._turn.send_now(node, request)
 
     def on_item(self, node: NodeId, item: ReachItem, now_ms: float) -> None:
-        """A peer asks, or answers."""
+        """Handle a peer's reachability request or reply."""
         heard = self._heard(now_ms)
         if isinstance(item, ReachRequest):
             led = [(shard, *found) for shard in item.shards[:ASKED_MAX] if (found := self._hears(shard, heard)) is not None]
@@ -138,20 +140,22 @@ class UnreachableLeaders:
                 self._judge(shard, missed, heard, now_ms)
 
     def _heard(self, now_ms: float) -> set[NodeId]:
-        """The peers that were heard within half an election timeout, and hear this node: a dead one is not among them when
-        others begin to miss it."""
+        """Return the peers that sent a heartbeat within half an election timeout and that acknowledge this node's.
+
+        The short window excludes a dead node by the time that other nodes consider it unreachable.
+        """
         liveness = self._liveness
         since_ms = now_ms - self._patience_ms / 2
         return {node for node in self._connected if liveness.heard_ms(node) >= since_ms and liveness.acknowledges(node)}
 
     def _hears(self, shard: ShardId, heard: set[NodeId]) -> tuple[Term, NodeId] | None:
-        """The leader of a shard, if it is here or among the peers that were just heard."""
+        """Return the term and leader of a shard, if the leader is this node or one of the peers in `heard`."""
         own = self._liveness.leads(shard)
         found = self._liveness.vouched(shard, heard)
         return (own, self._node) if own is not None and (found is None or own > found[0]) else found
 
     def _judge(self, shard: ShardId, missed: _Missed, heard: set[NodeId], now_ms: float) -> None:
-        """Settle what clients of the shard are told."""
+        """Decide whether and where to redirect the shard's clients."""
         said = {node: told for node, told in missed.told.items() if now_ms - told[3] <= 1.5 * self._patience_ms}
         missed.told = said
         if not said:
@@ -161,9 +165,9 @@ class UnreachableLeaders:
             return
         term, leader = max((term, leader) for term, leader, _, _ in said.values())
         if leader == self._node:
-            return  # who says so has not heard yet that it is over
+            return  # stale reply: this node no longer leads the shard
         if leader in self._liveness.reachable(self._connected):
-            self._router.hint(shard, leader)  # this node only had not heard of it
+            self._router.hint(shard, leader)  # the leader is reachable, and was merely unknown here
             missed.failures = []
             return
         heard_ms = max(self._liveness.heard_ms(leader), self._began_ms)
@@ -173,14 +177,14 @@ class UnreachableLeaders:
         for node, (told_term, _, unheard, _) in said.items():
             if told_term == term and node != leader:
                 ranks.setdefault(unheard, []).append(node)
-        # Who hears everybody serves every document. The leader itself does not hear this node, and perhaps not others.
+        # Prefer gateways that reach the most nodes. The leader is last, because it may have other failed links.
         missed.failures = self._named(leader, [*(ranks[unheard] for unheard in sorted(ranks)), [leader]])
 
     def _waited(self, since_ms: float, now_ms: float) -> bool:
         return now_ms - since_ms >= self._patience_ms
 
     def _named(self, leader: str, ranks: list[list[NodeId]]) -> list[Failure]:
-        """One failure for each of the best gateways, so that not all clients go to the same."""
+        """Build one redirect error for each of the best gateways, to spread clients across them."""
         best, rest = sorted(ranks[0]), [node for rank in ranks[1:] for node in sorted(rank)]
         where = (
             "does not reach the leader of this document's shard; others do" if leader else "hears no majority of the cluster"

@@ -1,7 +1,7 @@
-"""Watches of local streams that no leader serves at the moment.
+"""The retry queue for local watches that no leader currently serves.
 
-A watch is opened again a moment after its leader was lost. If nobody leads its shard then, it waits until somebody does.
-Such watches wait together, so a thousand viewers of a shard without a majority cost no more than one.
+A watch is reopened shortly after its leader is lost. If its shard has no leader by then, it waits for one. Waiting watches are
+grouped by shard, so a thousand viewers of a shard without a quorum cost no more than one.
 """
 
 from __future__ import annotations
@@ -17,16 +17,18 @@ from cluster.shardmap.map import ShardMap
 WATCH_RETRY_MS = 25.0
 OVERDUE_LOOK_MS = 250.0
 WATCHES_REOPENED_AT_ONCE = 256
-"""Watches that are opened again in one turn. A change of leader can concern many thousands, and other clients must not wait."""
+"""The maximum number of watches reopened per turn. A leader change can affect thousands, and must not delay other clients."""
 
 Key = tuple[int, int]
-"""A stream, and the id of its watch."""
+"""A stream number and a watch ID."""
 
 
 class WatchFailover:
-    """The watches that wait to be opened again. schedule: hears of it when the first one waits.
+    """A retry queue for watches that must be reopened because they lost their leader.
 
-    Invariant: a watch is here once, and its `node` is None.
+    Invariant: a watch is queued at most once, and its `node` is None while it is queued.
+
+    schedule: used to wake the background tasks when the queue's deadline changes.
     """
 
     __slots__ = ("_leaderless", "_look_ms", "_map", "_overdue_look_ms", "_queue", "_schedule")
@@ -34,14 +36,14 @@ class WatchFailover:
     def __init__(self, schedule: Schedule) -> None:
         self._schedule = schedule
         self._queue: OrderedDict[Key, Watch] = OrderedDict()
-        """In the order in which they are tried again. To find its first entry, a dict passes all that were taken before."""
+        """Watches in retry order. A plain dict would have to skip all removed entries to find its first one."""
         self._leaderless: dict[ShardId, dict[Key, Watch]] = {}
         self._look_ms = 0.0
         self._overdue_look_ms = 0.0
         self._map: ShardMap | None = None
 
     def add(self, number: int, watch: Watch, now_ms: float) -> None:
-        """Try this watch again in a moment."""
+        """Schedule a watch to be reopened after a short delay."""
         self.drop(number, watch)
         watch.node = None
         watch.retry_ms = now_ms + WATCH_RETRY_MS
@@ -49,7 +51,7 @@ class WatchFailover:
         self._schedule.parts_called = True
 
     def await_leader(self, number: int, watch: Watch, now_ms: float) -> None:
-        """Try this watch again when its shard has a leader."""
+        """Schedule a watch to be reopened once its shard has a leader."""
         self.drop(number, watch)
         watch.node = None
         if not self._leaderless:
@@ -58,20 +60,20 @@ class WatchFailover:
         self._leaderless.setdefault(watch.shard, {})[(number, watch.operation.id)] = watch
 
     def drop(self, number: int, watch: Watch) -> None:
-        """Forget a watch, if it is here."""
+        """Remove a watch if it is queued."""
         key = (number, watch.operation.id)
         if self._queue.pop(key, None) is not None:
-            self._schedule.parts_called = True  # one behind it may be due earlier
+            self._schedule.parts_called = True  # the next watch in the queue may be due earlier
         elif (waiting := self._leaderless.get(watch.shard)) is not None:
             waiting.pop(key, None)
             if not waiting:
                 del self._leaderless[watch.shard]
 
     def take_due(self, now_ms: float, shard_map: ShardMap, is_served: Callable[[ShardId], bool]) -> list[tuple[int, Watch]]:
-        """Remove and return the watches to try now, with their streams.
+        """Remove and return the watches to reopen now, with their stream numbers.
 
-        is_served: whether a shard has a leader, or its clients can be sent to another gateway. It is asked once for each shard.
-        shard_map: after a split the watches of a shard may belong to another one, which has a leader.
+        is_served: returns whether a shard has a leader or its clients can be redirected. It is called once per shard.
+        shard_map: a new map triggers a retry, because after a split a watch may belong to another shard that has a leader.
         """
         if not self._leaderless:
             self._map = shard_map
@@ -91,7 +93,7 @@ class WatchFailover:
         return taken
 
     def _take_overdue(self, now_ms: float) -> None:
-        """Watches that have waited too long for their first answer are tried once more: then they are given up."""
+        """Requeue watches that have waited too long for their first response, so that the caller can fail them."""
         if now_ms < self._overdue_look_ms:
             return
         self._overdue_look_ms = now_ms + OVERDUE_LOOK_MS
@@ -105,6 +107,6 @@ class WatchFailover:
 
     @property
     def deadline_ms(self) -> float:
-        """When `take_due` has something to do."""
+        """When `take_due` next has work."""
         retry_ms = next(iter(self._queue.values())).retry_ms if self._queue else float("inf")
         return min(retry_ms, self._look_ms) if self._leaderless else retry_ms

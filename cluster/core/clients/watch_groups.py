@@ -1,9 +1,10 @@
-"""Watches that their leader serves together, as crowds (`cluster.shard.reads.viewers`).
+"""Watch groups: local watches that a leader serves with one shared stream of deltas (`cluster.shard.reads.viewers`).
 
-The leader sends this node each change of a document once. Here it is passed on to all watches in the crowd, to some in each
-turn, so that nobody else waits. A watch whose client is answered comes first: it must not see the answer before the change.
+The leader sends each change of a document to this node once. The node fans it out to the group's members, a bounded number per
+turn so that other clients are not delayed. A watch whose client is about to receive a response is served first, because the
+client must see the change before the response.
 
-Invariant: a leader gets back the credit for everything that it has sent to a crowd, also if nobody is in the crowd any more.
+Invariant: the leader gets back the credit for every delta that it sends to a group, even if the group has become empty.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from cluster.ids import NodeId, ShardId
 from cluster.session.operations import Delta
 
 Key = tuple[int, int]
-"""A stream, and the id of its watch."""
+"""A stream number and a watch ID."""
 
 
 class WatchGroupName(NamedTuple):
-    """node: of the leader. number: as the leader of this shard counts its crowds."""
+    """The identifier of a watch group: the leader's node, the shard, and the number that the leader assigned to the group."""
 
     node: NodeId
     shard: ShardId
@@ -31,8 +32,10 @@ class WatchGroupName(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class WatchGroup:
-    """deltas: what some members lack. late: those members, who waited longest first. (To find its first entry, a dict
-    would pass all that were taken before.)
+    """A set of local watches that receive the same deltas, which the leader sends to this node only once.
+
+    deltas: the deltas that some members have not received yet.
+    late: those members, longest waiting first. A plain dict would have to skip all removed entries to find its first one.
     """
 
     name: WatchGroupName
@@ -42,19 +45,22 @@ class WatchGroup:
 
 
 class WatchMultiplexer:
-    """All crowds with watches of this node. passed_on: what leaders get back, until `Streams` has told them."""
+    """Fans out each delta that a leader sends for a watch group to the group's local watches.
+
+    passed_on: the credit to return to leaders, until `Streams` has sent it.
+    """
 
     def __init__(self) -> None:
         self._crowds: dict[WatchGroupName, WatchGroup] = {}
         self._late: dict[WatchGroupName, WatchGroup] = {}
-        """Those with members that lack something."""
+        """The groups with members that are behind."""
         self._by_stream: dict[int, dict[Key, Watch]] = {}
-        """The watches of each stream that are in crowds. A stream may have thousands of others."""
+        """For each stream, the watches that are in a group. A stream may have thousands that are not."""
         self.passed_on: list[tuple[WatchGroupName, int]] = []
 
     @property
     def busy(self) -> bool:
-        """Whether there is something to pass on, or to tell leaders."""
+        """Whether there are deltas to fan out or credit to return."""
         return bool(self._late or self.passed_on)
 
     @property
@@ -63,12 +69,12 @@ class WatchMultiplexer:
         return next(iter(next(iter(self._late.values())).late)) if self._late else None
 
     def late_of(self, stream: int) -> list[Watch]:
-        """The watches of a stream that lack something."""
+        """Return the watches of a stream that are behind their group."""
         members = self._by_stream.get(stream, NO_ENTRIES).items()
         return [watch for key, watch in members if watch.crowd is not None and key in watch.crowd.late]
 
     def place(self, key: Key, watch: Watch, number: int) -> None:
-        """A delta for this watch has said in which crowd it is from now on; 0: in none."""
+        """Move a watch to the group that its latest delta names. A `number` of 0 means no group."""
         if watch.crowd is not None and watch.crowd.name.number == number:
             return
         self.leave(key, watch)
@@ -81,7 +87,7 @@ class WatchMultiplexer:
             self._by_stream.setdefault(key[0], {})[key] = watch
 
     def leave(self, key: Key, watch: Watch) -> None:
-        """A watch is not in its crowd any more, if it was in one."""
+        """Remove a watch from its group, if it has one."""
         crowd, watch.crowd = watch.crowd, None
         if crowd is None:
             return
@@ -95,7 +101,7 @@ class WatchMultiplexer:
         self._served(key, crowd)
 
     def arrived(self, node: NodeId, shard: ShardId, deltas: list[Delta]) -> None:
-        """A leader has something for crowds."""
+        """Queue deltas that a leader has sent for its watch groups."""
         for delta in deltas:
             name = WatchGroupName(node, shard, delta.watch)
             crowd = self._crowds.get(name)
@@ -107,7 +113,7 @@ class WatchMultiplexer:
             self._late[name] = crowd
 
     def take(self, key: Key, watch: Watch) -> list[Delta]:
-        """What this watch lacks of what its crowd was sent, as deltas of its own."""
+        """Return the group's deltas that a watch is missing, addressed to that watch, and mark it as caught up."""
         crowd = watch.crowd
         if crowd is None or key not in crowd.late:
             return []
@@ -129,13 +135,13 @@ class WatchMultiplexer:
                 delta.code,
             )
             for delta in crowd.deltas
-            if (delta.epoch, delta.index) > held  # it may have joined later
+            if (delta.epoch, delta.index) > held  # the watch may have joined after this delta
         ]
         self._served(key, crowd)
         return lacking
 
     def _served(self, key: Key, crowd: WatchGroup) -> None:
-        """This watch lacks nothing. If none does, the leader may send more."""
+        """Mark a member as caught up. Once all members are, return the credit so that the leader can send more."""
         if crowd.late.pop(key, crowd) is None and not crowd.late:
             self.passed_on.append((crowd.name, sum([delta.credit_bytes for delta in crowd.deltas])))
             crowd.deltas = []

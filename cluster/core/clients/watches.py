@@ -1,4 +1,4 @@
-"""One watch of a client stream that ends at this node: what it shows, how far it came, and how it is opened again."""
+"""The gateway's state for one watch: its arguments, its position, and what is needed to reopen it."""
 
 from __future__ import annotations
 
@@ -18,12 +18,16 @@ if TYPE_CHECKING:
 
 
 def unserved(shard: ShardId) -> Failure:
-    """The failure of requests while nobody leads the shard."""
+    """Return the failure for requests to a shard that has no reachable leader."""
     return failure_of(Unavailable(f"shard {shard} has no reachable leader at the moment", retry_after_ms=50))
 
 
 class ArgumentsChange(NamedTuple):
-    """A change of a watch's arguments that is not answered yet: what was wanted before, and what now."""
+    """A pending change to a watch's arguments, with the previous values in case the leader rejects it.
+
+    before: the previous arguments and their version.
+    version: the version of the new arguments.
+    """
 
     watch: int
     before: tuple[bytes, int]
@@ -32,16 +36,20 @@ class ArgumentsChange(NamedTuple):
 
 @dataclass(slots=True)
 class Watch:
-    """A client's open watch. `node` is where it is subscribed now, None while nobody serves it. An unanswered one is given up
-    at `answer_by_ms`. version: of the arguments of the last delta that passed; those wanted are in `operation`.
+    """A client's subscription to a document, as tracked by the gateway's node so that it can be reopened after a failover.
 
-    asked: nodes that may serve it: all that were ever asked. A slow request may arrive when such a node leads again.
-    opening: `node` has not said yet that it serves the watch: what is granted meanwhile would be lost there, and is withheld.
-    opened_at: where the client was when `node` was asked.
-    requests: how often it was sent to be opened with the present arguments. outdated_requests: with others. Each of these may
-        still be refused, which says nothing about the present ones.
-    presented_ms: when the connection showed others something last.
-    crowd: the one that it is served with. starved: its client has granted no more credit, and nobody serves it until then.
+    node: the node that currently serves the watch, or None.
+    answer_by_ms: the deadline for the first response, after which the watch fails.
+    version: the version of the arguments in the last delivered delta. `operation` has the latest requested arguments.
+    asked: every node to which the watch was ever sent. Any may serve it, because a delayed request can arrive when that node
+    leads again.
+    opening: whether `node` has yet to confirm the watch. Credit is withheld until then, because it would be lost.
+    opened_at: the client's position when the watch was sent to `node`.
+    requests: the number of open requests sent with the current arguments.
+    outdated_requests: the number sent with earlier arguments. Their rejection does not imply that the current ones are invalid.
+    presented_ms: when the last presence update was forwarded.
+    crowd: the watch group to which the watch belongs, if any.
+    starved: whether the watch has run out of credit. No node serves it until the client grants more.
     """
 
     operation: Operation
@@ -66,15 +74,15 @@ class Watch:
 
     @property
     def held(self) -> tuple[int, int, int]:
-        """Where the client is: epoch, index, and the version of the arguments."""
+        """The client's position: epoch, index and the version of the arguments."""
         return self.epoch, self.index, self.version
 
     def is_of(self, operation: Operation) -> bool:
-        """Whether it is a watch of the operation's document."""
+        """Return whether this watch is on the same document as `operation`."""
         return (self.operation.space, self.operation.key) == (operation.space, operation.key)
 
     def ask(self, node: NodeId) -> None:
-        """It is sent to be opened there."""
+        """Record that a request to open the watch is being sent to `node`."""
         self.node = node
         self.opening = True
         self.opened_at = self.held
@@ -84,30 +92,30 @@ class Watch:
             self.asked = (*self.asked, node)
 
     def show(self, value: bytes) -> None:
-        """Show others this from now on, wherever the watch is opened next."""
+        """Set the presence value, which is also used whenever the watch is reopened."""
         self.operation = copy(self.operation)
         self.operation.presence = value.decode()
 
     def change(self, wanted: Operation) -> ArgumentsChange:
-        """Ask by the arguments of `wanted` from now on; says what was asked before."""
+        """Switch to the arguments of `wanted`. Returns the change, which records the previous arguments."""
         before = (self.operation.arguments, self.operation.version)
         self._ask_by(wanted.arguments, wanted.version)
         return ArgumentsChange(wanted.watch, before, wanted.version)
 
     def restore(self, change: ArgumentsChange) -> None:
-        """The arguments of a change were refused: those before stand."""
+        """Roll back a change of arguments that the leader rejected."""
         self._ask_by(*change.before)
 
     def _ask_by(self, arguments: bytes, version: int) -> None:
         self.requests, self.outdated_requests = 0, self.outdated_requests + self.requests
-        self.operation = copy(self.operation)  # the one before may be on its way
+        self.operation = copy(self.operation)  # the original may still be in flight
         self.operation.arguments, self.operation.version = arguments, version
 
     def ending(self) -> Operation:
-        """The operation that ends the watch wherever it may be open."""
+        """Return the operation that ends the watch on any node where it may be open."""
         return msgspec.structs.replace(self.operation, kind=Kind.UNWATCH.value)
 
     def resubscription(self) -> Operation:
-        """The operation that opens the watch again where it is, or from the start if its view was made with other arguments."""
+        """Return the operation that reopens the watch at its position, or from scratch if its arguments have changed."""
         epoch, index = (self.epoch, self.index) if self.version == self.operation.version else (0, -1)
         return msgspec.structs.replace(self.operation, epoch=epoch, index=index, credit=max(self.credit_bytes, 1))

@@ -1,9 +1,9 @@
-"""Brings the decisions of the system shard, and the code that they name, to this node.
+"""Distributes the cluster metadata, and the deployed code that it references, to this node.
 
-| file | what it does |
+| Module | Purpose |
 |---|---|
-| `metadata.py` | keeps this node's copy of the decisions up to date |
-| `bundles.py` | fetches missing code from peers |
-| `analyses.py` | leaves most of the work of compiling to the pump's owner |
-| `compilations.py` | tells peers which code this node has compiled, which upgrades wait for |
+| `metadata.py` | keeps this node's copy of the cluster metadata up to date |
+| `bundles.py` | fetches missing bundles from peers |
+| `analyses.py` | moves source analysis, the bulk of compilation, out of the node core |
+| `compilations.py` | tracks which nodes have compiled which code, a precondition for upgrades |
 """

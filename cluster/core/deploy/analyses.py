@@ -1,10 +1,11 @@
-"""`AnalysedLoader`: loads only code that was analysed before, so that no turn of a node has to do that.
+"""A loader that loads only code that has already been analyzed, so that analysis never blocks a turn.
 
-Analysing is most of the work of compiling code (see documents/deploy/analysis.py). Code that is not analysed yet is like code
-that is not on this node yet: whoever needs it gets CodeMissing and comes back. The pump's owner takes what is wanted, has it
-analysed elsewhere, hands it back with `analysed`, and then tells the pump.
+Analysis dominates the cost of compilation (see documents/deploy/analysis.py). Unanalyzed code is treated like missing code: the
+caller gets CodeMissing and retries. The driver collects the pending bundles, analyzes them in the background, returns the
+results through `analysed`, and then notifies the node core.
 
-Invariant: during a turn nothing is forgotten. What an entry needs is loaded before its first command runs, and stays.
+Invariant: nothing is evicted during a turn. The code that an entry needs is loaded before its first command runs, and stays
+loaded.
 """
 
 from __future__ import annotations
@@ -17,24 +18,31 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import ClusterError, CodeMissing
 
 ANALYSES_KEPT_MAX: Final = 4
-"""Each takes some megabytes, and is needed until the code is loaded. For a deployment that is done more than once."""
+"""The number of cached analyses. Each takes a few megabytes and is needed until the code is loaded, which a deployment does
+more than once.
+"""
 PAUSE_MS: Final = 50
 BYTES_PER_MS: Final = 5_000
-"""What is large has an interpreter in it, which takes many seconds. To ask for it again costs some milliseconds."""
+"""Scales the retry delay with the bundle's size. A large bundle contains an interpreter, which takes many seconds to compile,
+and each retry costs a few milliseconds.
+"""
 
 
 class AnalysedLoader:
-    """See runtime.Loader. loader: executes what was analysed."""
+    """A `runtime.Loader` that raises CodeMissing for a bundle until it has been analyzed in the background.
+
+    loader: loads the analyzed code.
+    """
 
     def __init__(self, loader: BundleLoader) -> None:
         self._loader = loader
         self._analyses: dict[bytes, Loadable | ClusterError] = {}
         self._wanted: dict[bytes, bytes] = {}
         self._coming: set[bytes] = set()
-        """Code that is being analysed."""
+        """The hashes of the bundles whose analysis is in progress."""
 
     def load(self, bundle: bytes) -> DocumentProgram:
-        """See runtime.Loader. Raises CodeMissing if the code must be analysed first."""
+        """Load an analyzed bundle. If it has not been analyzed, queue it and raise CodeMissing."""
         code_hash = bundles.code_hash(bundle)
         analysis = self._analyses.get(code_hash)
         if analysis is None:
@@ -47,14 +55,15 @@ class AnalysedLoader:
         return self._loader.load(analysis)
 
     def take_wanted(self) -> dict[bytes, bytes]:
-        """The bundles that must be analysed, by their hash, each once."""
+        """Return the bundles that need analysis, by hash. Each is returned only once."""
         wanted, self._wanted = self._wanted, {}
         self._coming.update(wanted)
         return wanted
 
     def analysed(self, code_hash: bytes, analysis: Loadable | ClusterError) -> None:
-        """This code can be loaded from now on. analysis: an error if the code is refused; the bundle itself if this process has
-        loaded it already.
+        """Store the result of an analysis, after which the code can be loaded.
+
+        analysis: an error if the code was rejected, or the bundle itself if this process has already loaded it.
         """
         self._coming.discard(code_hash)
         self._analyses[code_hash] = analysis

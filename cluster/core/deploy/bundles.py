@@ -1,10 +1,10 @@
-"""Fetches bundles of code from peers. A bundle is named by its hash, so every answer can be checked.
+"""Fetches code bundles from peers. Bundles are content-addressed, so every response can be verified.
 
-What somebody needs comes at once. All other code of the timelines and of this node's documents comes one by one: when a
-document is used again after a long time, the nodes that had its code may all have been replaced.
+Code that is needed now is requested immediately. All other code of the spaces' versions and of local documents is prefetched
+one bundle at a time, because by the time an idle document is used again, all nodes that had its code may have been replaced.
 
-While a peer may have code that is lacking here, this node does not cut the system shard's log. That peer may have it only in
-entries that it has not applied, and a snapshot brings no code.
+This node does not truncate the system shard's log while a peer may have code that is missing here. That peer may have the code
+only in entries that it has not applied, and a snapshot carries no code.
 """
 
 from __future__ import annotations
@@ -23,19 +23,23 @@ from cluster.storage.engine import Batch
 
 ASK_EVERY_MS = 200.0
 COLLECT_AGAIN_MS = 2_000.0
-"""If a bundle that nobody waits for has not come after this time, it is the next one's turn."""
+"""The timeout for a prefetch, after which the next bundle is tried."""
 
 
 @dataclass(slots=True)
 class _Search:
-    """For one bundle. requests: says which peer is next. lacking: peers that have said that they do not have it."""
+    """The state of the search for one missing bundle among the peers.
+
+    requests: a counter that selects the next peer to ask.
+    lacking: the peers that reported that they do not have the bundle.
+    """
 
     requests: int
     lacking: set[NodeId] = field(default_factory=set)
 
 
 class BundleFetch:
-    """Asks one peer after the other until no bundle is missing."""
+    """Fetches missing code bundles from peers, asking each peer in turn until it has them all."""
 
     def __init__(self, storage: BundleStore, metadata: MetadataCache, programs: ProgramCache) -> None:
         self._storage = storage
@@ -44,17 +48,17 @@ class BundleFetch:
         self._asked_ms = float("-inf")
         self._requests = 0
         self._seen = (-1, 0)
-        """The version of the decisions, and how much code snapshots had named, when all that was wanted last."""
+        """The metadata version and the number of bundles referenced by snapshots when `_wanted` was last refreshed."""
         self._there: set[bytes] = set()
-        """Code that this node has, as far as it was looked for."""
+        """The bundles that have been confirmed to be stored locally."""
         self._wanted: dict[bytes, _Search] = {}
-        """Code that is not known to be here, the next first."""
+        """The bundles that are not known to be stored locally, in fetch order."""
         self._collected: bytes | None = None
-        """The bundle that a peer was asked for although nobody waits for it."""
+        """The bundle that is currently being prefetched."""
         self._collecting_ms = float("-inf")
 
     def get(self, code_hash: bytes) -> bytes | None:
-        """A bundle; None if it is not here. A damaged one is as good as none: it comes again when it is needed."""
+        """Return a stored bundle, or None. A corrupt bundle counts as missing, and is fetched again when it is needed."""
         try:
             return self._storage.get(code_hash)
         except StorageDamaged:
@@ -71,7 +75,7 @@ class BundleFetch:
             turn.send_bulk(peer, BundleRequest(code_hash))
 
     def collect(self, peers: list[NodeId], now_ms: float, turn: ReadyBuilder) -> None:
-        """Look whether this node has the next bundle that it should have, and ask a peer for it if not."""
+        """Advance the prefetch: check whether the next wanted bundle is stored locally, and request it from a peer if not."""
         if self._seen != (seen := (self._metadata.current.version, len(self._programs.named))):
             self._seen = seen
             self._want(self._metadata.codes | self._programs.named)
@@ -93,16 +97,16 @@ class BundleFetch:
         turn.send_bulk(likely[search.requests % len(likely)], BundleRequest(code_hash))
 
     def may_get_more(self, peers: list[NodeId]) -> bool:
-        """Whether one of these peers may have code that this node lacks."""
+        """Return whether any of `peers` may have code that this node is missing."""
         return any(not search.lacking.issuperset(peers) for search in self._wanted.values())
 
     def receive(self, node: NodeId, code_hash: bytes, bundle: bytes, batch: Batch) -> bool:
-        """Store a bundle from a peer. Returns whether it was lacking. Raises InvalidRequest if it does not have this hash."""
+        """Store a bundle from a peer, and return whether it was missing. Raises InvalidRequest on a hash mismatch."""
         search = self._wanted.get(code_hash)
         if not bundle and search is not None and node not in search.lacking:
             search.lacking.add(node)
             if code_hash == self._collected:
-                self._collected = None  # the next peer is asked without a pause
+                self._collected = None  # ask the next peer without waiting for the timeout
         if not bundle or (search is None and code_hash not in self._programs.missing):
             return False
         if bundle_hash(bundle) != code_hash:
@@ -111,9 +115,9 @@ class BundleFetch:
         return True
 
     def install(self, part: bytes, earlier: Sequence[bytes], batch: Batch) -> None:
-        """Store a bundle that nobody has asked for, or a part of one.
+        """Store an unsolicited bundle, or one chunk of it.
 
-        earlier: the hashes of the stored parts that this one completes. Raises InvalidRequest if a part is lacking.
+        earlier: the hashes of the stored chunks that this one completes. Raises InvalidRequest if one is missing.
         """
         parts = [body for each in earlier if (body := self.get(each)) is not None]
         if not part or len(parts) < len(earlier):
@@ -129,7 +133,7 @@ class BundleFetch:
 
     def _want(self, codes: Set[bytes]) -> None:
         for code_hash in sorted(codes - self._there):
-            self._wanted.setdefault(code_hash, _Search(len(self._wanted)))  # so the searches begin at different peers
+            self._wanted.setdefault(code_hash, _Search(len(self._wanted)))  # start each search at a different peer
 
     def _found(self, code_hash: bytes) -> None:
         self._there.add(code_hash)

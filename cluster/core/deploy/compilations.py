@@ -1,10 +1,9 @@
-"""Keeps track of which nodes have compiled which code. A shard's leader upgrades documents only to code that a quorum of its
-voters can run.
+"""Tracks which nodes have compiled which code. A leader upgrades documents only to code that a quorum of its voters can run.
 
-A node compiles new code as soon as it learns of the deployment, and tells its peers. If this message is lost, or came before a
-restart, the leader asks when it needs the answer. Nothing is sent while there are no deployments.
+A node compiles new code as soon as it learns of the deployment, and notifies its peers. If a leader missed that notification or
+has restarted since, it asks when it needs to know. No messages are sent unless there is a deployment.
 
-Code may have to be analysed first, elsewhere (see analyses.py). Then all this is done when that is over.
+If the code must first be analyzed in the background (see analyses.py), these steps follow when the analysis completes.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from cluster.shard.model.deployments import Space
 _NEVER = float("inf")
 
 ASK_AGAIN_MS = 1_000.0
-"""Peers are asked again if they have not answered after this time."""
+"""The retry interval for peers that have not confirmed a compilation."""
 
 
 class CompilationExchange:
-    """Compiles new code on this node, and keeps track of what its peers have compiled."""
+    """A background task that compiles newly deployed code and tracks which peers have compiled it."""
 
     def __init__(self, context: CoreContext) -> None:
         self._node = context.node
@@ -41,7 +40,7 @@ class CompilationExchange:
         self._deployments = _deployments(context.metadata.current.spaces)
         self._new: list[bytes] = []
         self._unanalysed: set[bytes] = set()
-        """Code that could not be compiled yet, and of which peers must hear."""
+        """Code that is awaiting analysis, and that must be announced to peers once it is compiled."""
         self._asked: dict[bytes, float] = {}
 
     @property
@@ -57,20 +56,20 @@ class CompilationExchange:
         return min(self._asked.get(code_hash, 0.0) for code_hash in self._compilations.wanted) + ASK_AGAIN_MS
 
     def decided(self) -> None:
-        """The decisions changed: compile the new code in the next turn."""
+        """Handle a change of the cluster metadata by scheduling any new code for compilation in the next turn."""
         codes, spaces = self._metadata.codes, self._metadata.current.spaces
         deployments = _deployments(spaces)
         if deployments != self._deployments:
-            # A rollback, or another space with the same code, brings nothing new. But after a restart it is not compiled.
+            # A rollback or a second space can deploy known code, which still needs compiling if the node has restarted.
             given = {space.code_hash for space in spaces if self._deployments.get(space.name) != space.deployments}
             new = (codes - self._known) | (given - self._compilations.own)
-            self._new = sorted(new.union(self._new))  # not now: the bundle is written with this turn's batch
+            self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
             self._known, self._deployments = codes, deployments
             self._unanalysed &= codes
         self._touch_watched()
 
     def _compile(self, code_hash: bytes) -> bool:
-        """Compile code, unless that is done, and tell the peers. Returns whether this node can run it."""
+        """Compile code if necessary and notify the peers. Returns whether this node can run it."""
         try:
             engine = self._programs.get(code_hash).engine
         except CodeMissing:
@@ -92,31 +91,31 @@ class CompilationExchange:
         return CompiledItem(code_hash, self._compilations.engines.get(code_hash, ""))
 
     def _compile_new(self, code_hash: bytes) -> None:
-        """Compile code that was deployed. If that fails, it is tried again."""
+        """Compile newly deployed code, and schedule a retry if that fails."""
         if not self._compile(code_hash) and code_hash not in self._unanalysed:
             self._compilations.want(code_hash)
         self._touch_watched()
 
     def analysed(self, code_hash: bytes) -> None:
-        """Code can be compiled for which peers or documents wait. This is done at once: the loader keeps few analyses."""
+        """Compile code whose analysis has completed. This happens immediately, because the loader caches few analyses."""
         if code_hash in self._unanalysed:
             self._unanalysed.discard(code_hash)
             self._compile_new(code_hash)
         elif code_hash in self._metadata.codes:
-            with suppress(CodeMissing, ApplyHalted, StorageDamaged):  # whoever waits is told when it comes back
+            with suppress(CodeMissing, ApplyHalted, StorageDamaged):  # waiting callers get the error when they retry
                 self._programs.get(code_hash)
         self.retry_apply()
 
     def retry_apply(self) -> None:
-        """Code for which replicas may wait is here."""
+        """Resume the replicas that were waiting for code."""
         for replica in self._replicas.values():
             if replica.retry_apply():
                 self._schedule.ready[replica.id] = None
 
     def tick(self, now_ms: float) -> None:
-        """Compile new code, and ask peers about code that leaders on this node wait for."""
+        """Compile new code, and ask peers about code that local leaders are waiting for."""
         if self._new:
-            self._compile_new(self._new.pop(0))  # one in a turn, so that others are served in between
+            self._compile_new(self._new.pop(0))  # one per turn, so that other work is not delayed
         if not self._compilations.wanted:
             return
         for code_hash in list(self._compilations.wanted):
@@ -139,15 +138,15 @@ class CompilationExchange:
         self._asked.pop(code_hash, None)
 
     def on_request(self, node: NodeId, item: CompileRequest, now_ms: float) -> None:
-        """Answer a peer whose leader waits for this code. Code that no space uses is ignored."""
+        """Respond to a peer on which a leader is waiting for this code. Code that no space uses is ignored."""
         if item.code_hash in self._metadata.codes and self._compile(item.code_hash):
             self._turn.send_now(node, self._report(item.code_hash))
 
     def on_compiled(self, node: NodeId, item: CompiledItem, now_ms: float) -> None:
-        """A peer has compiled this code.
+        """Record that a peer has compiled some code.
 
-        If it was the last to learn of the deployment, it did not know the code yet when this node told it the same. So it is
-        told again, and a leader there can upgrade documents at once.
+        If the peer learned of the deployment last, it ignored this node's earlier notification. That notification is therefore
+        repeated, so that leaders on the peer can upgrade documents immediately.
         """
         if item.code_hash in self._metadata.codes and self._compilations.heard(node, item.code_hash, item.engine):
             if item.code_hash in self._compilations.own:
@@ -155,11 +154,11 @@ class CompilationExchange:
             self._touch_watched()
 
     def disconnected(self, node: NodeId) -> None:
-        """A peer's process may have been replaced by one that has compiled nothing."""
+        """Discard what a peer has compiled, because it may have restarted."""
         self._compilations.forget_node(node)
 
     def _touch_watched(self) -> None:
-        """Upgrade documents that are watched. Others are upgraded when they are used next."""
+        """Trigger the upgrade of watched documents. Other documents are upgraded on their next use."""
         for shard in self._schedule.watched:
             replica = self._replicas[shard]
             if replica.leads and len(replica.fanout):
@@ -168,5 +167,5 @@ class CompilationExchange:
 
 
 def _deployments(spaces: Iterable[Space]) -> dict[str, int]:
-    """By the name of each space, a number that rises with each deployment and rollback."""
+    """Return each space's deployment counter, which increases with every deployment and rollback."""
     return {space.name: space.deployments for space in spaces}

@@ -1,16 +1,15 @@
-"""Keeps a node's copy of the system shard's decisions up to date, and applies every change to the node.
+"""Keeps a node's copy of the cluster metadata up to date, and applies every change to the node.
 
-A node with a replica of shard 0 gets the decisions by applying its log. All other nodes learn from heartbeats which version
-their peers have, and ask a peer with a newer version for all decisions. There are few and they are small, so a new version
-replaces the old one completely. Nothing is sent while nothing is decided, and a node need not reach shard 0 to learn its
-decisions.
+A node with a replica of the system shard obtains the metadata by applying that log. Other nodes learn their peers' versions
+from heartbeats, and fetch the metadata from a peer with a newer one. The metadata is small, so each version is transferred in
+full. Nothing is sent while it is unchanged, and a node need not reach the system shard to learn of changes.
 
-If the log of a node's own replica brings nothing for a while, the node asks its peers too. Its replica may have been removed
-while the node was away, and only the newer decisions show that. If the replica is damaged, the node asks at once: until a
-snapshot has repaired it, the node would let in whose tokens were revoked.
+A node whose own replica stays behind for a while also asks its peers, because the replica may have been removed while the node
+was offline, which only newer metadata reveals. If the replica is corrupt, the node asks immediately, or it would accept revoked
+tokens until a snapshot repaired the replica.
 
-Invariant: only committed decisions are passed on, and a version is never replaced by an older one. Decisions from a peer are
-checked first (trap 25: one bad value must not end every node that it reaches).
+Invariant: only committed metadata is propagated, and its version never decreases. Metadata from a peer is validated first (trap
+25: one bad value must not crash every node that it reaches).
 """
 
 from __future__ import annotations
@@ -32,13 +31,13 @@ from cluster.shardmap.map import ShardMap
 from cluster.shardmap.nodes import NODES_MAX, Nodes
 
 ASK_AGAIN_MS = 500.0
-"""If there is no answer after this time, a peer is asked again."""
+"""The timeout after which a request for the metadata is repeated."""
 OWN_LOG_MS = 3_000.0
-"""A node with a replica of shard 0 waits this long for its own log before it asks its peers."""
+"""How long a node with a replica of the system shard waits for its own log before it asks its peers."""
 
 
 class MetadataSync:
-    """Keeps this node's copy of the decisions up to date, and tells its parts of every change."""
+    """Keeps this node's copy of the cluster metadata up to date, and notifies the other components of every change."""
 
     def __init__(
         self, context: CoreContext, lifecycle: ReplicaLifecycle, splits: SplitExecutor, compilations: CompilationExchange
@@ -57,16 +56,16 @@ class MetadataSync:
         self._splits = splits
         self._compilations = compilations
         self.versions: dict[NodeId, int] = {}
-        """Which version each peer had at its last heartbeat."""
+        """The metadata version that each peer reported in its latest heartbeat."""
         self.fenced = ""
-        """Why this node must stop, and not use the newest decisions; empty while it may run."""
+        """The reason why this node must stop instead of adopting the latest metadata, or empty."""
         self._asked_ms = float("-inf")
         self._behind_ms: float | None = None
-        """Since when peers have newer decisions than this node's own replica of shard 0."""
+        """Since when peers have had newer metadata than the local replica of the system shard."""
         self.tell()
 
     def tell(self) -> None:
-        """Put the new version into heartbeats, and take the list of peers from the decisions."""
+        """Advertise the current version in heartbeats, and update the list of peers from the metadata."""
         self._behind_ms = None
         metadata = self._metadata.current
         self._liveness.decided = metadata.version
@@ -75,7 +74,7 @@ class MetadataSync:
             self.versions = {node: version for node, version in self.versions.items() if node in self._peers}
 
     def take(self, metadata: ClusterMetadata) -> bool:
-        """Use and store newer decisions. Returns whether they were used."""
+        """Adopt and persist `metadata` if it is newer. Returns whether it was adopted."""
         if self._replicas and (recovery := missed_recovery(self._metadata.current, metadata, self._node, self._barred)):
             self.fenced = why_stopped(self._node, recovery)
             return False
@@ -84,17 +83,17 @@ class MetadataSync:
             return False
         encoded = self._metadata.encode()
         node_metadata.remember_directory(self._turn.batch, encoded)
-        self._turn.sync_needed = True  # or a power cut brings back revoked tokens, until the system shard has a leader again
+        self._turn.sync_needed = True  # or a power failure would restore revoked tokens until the system shard has a leader
         self.tell()
         for node in sorted(set(peers).difference(self._peers)):
             self._turn.send_bulk(node, MetadataReply(encoded))  # so that a removed node learns of its removal
         self._tell_parts(ShardMap(metadata.shard_map) if metadata.shard_map is not None else None)
         if metadata.held_alarms != held:
-            self._schedule.ready.update(dict.fromkeys(self._replicas))  # they have new times at which something is due
+            self._schedule.ready.update(dict.fromkeys(self._replicas))  # their alarms are now due at different times
         return True
 
     def _tell_parts(self, shard_map: ShardMap | None) -> None:
-        """Update everything on this node that depends on decisions."""
+        """Update all local state that depends on the cluster metadata."""
         self._schedule.parts_called = True
         known = self._router.map
         if shard_map is not None and (shard_map.version > known.version or shard_map.state == known.state):
@@ -105,12 +104,10 @@ class MetadataSync:
         for replica in self._replicas.values():
             if replica.metadata_changed(self._metadata.newly_isolated):
                 self._schedule.ready[replica.id] = None
-        self._schedule.moved.update(self._schedule.watched)  # questions that wait may be about code that more documents get now
+        self._schedule.moved.update(self._schedule.watched)  # live queries may involve code that is now rolled out further
 
     def heard(self, node: NodeId, version: int, now_ms: float) -> None:
-        """A peer's heartbeat says which version it has: ask for it if it is newer, and this node's own log does not bring it
-        soon.
-        """
+        """Record a peer's metadata version, and fetch it if it is newer and the local log does not deliver it soon."""
         self.versions[node] = version
         if version <= self._metadata.current.version:
             return
@@ -120,18 +117,18 @@ class MetadataSync:
                 self._behind_ms = now_ms
             if now_ms - self._behind_ms < OWN_LOG_MS:
                 return
-        # Heartbeats come in the same order each round. So a peer that gets no question would be the only one that is asked.
+        # Skip unreachable peers. Heartbeats arrive in the same order each round, so one could absorb every request.
         if now_ms - self._asked_ms >= ASK_AGAIN_MS and node in self._liveness.reachable(self._connected):
             self._asked_ms = now_ms
             self._turn.send_bulk(node, MetadataRequest(self._metadata.current.version))
 
     def on_request(self, node: NodeId, item: MetadataRequest, now_ms: float) -> None:
-        """Send the decisions if they are newer than the sender's."""
+        """Send the metadata if it is newer than the requester's."""
         if self._metadata.current.version > item.version:
             self._turn.send_bulk(node, MetadataReply(self._metadata.encode()))
 
     def on_reply(self, node: NodeId, item: MetadataReply, now_ms: float) -> None:
-        """Use a peer's decisions if they are newer. Raises InvalidRequest, and changes nothing, if they are not valid."""
+        """Adopt a peer's metadata if it is newer. Raises InvalidRequest, and changes nothing, if it is invalid."""
         self.take(read_metadata(item.metadata))
         self._asked_ms = float("-inf")
 
@@ -142,7 +139,7 @@ def peers_of(nodes: Nodes, node: NodeId) -> list[NodeId]:
 
 
 def read_metadata(encoded: bytes) -> ClusterMetadata:
-    """Decode and check decisions that a peer sent. Raises InvalidRequest if they are not valid."""
+    """Decode and validate cluster metadata from a peer. Raises InvalidRequest if it is invalid."""
     try:
         metadata = msgspec.msgpack.decode(encoded, type=ClusterMetadata)
         if metadata.shard_map is not None:

@@ -1,10 +1,10 @@
-"""Finds documents whose replicas differ, decides which state is right, and repairs the others.
+"""Detects documents whose replicas have diverged, chooses the correct state, and repairs the other replicas.
 
-| file | what it does |
+| Module | Purpose |
 |---|---|
-| `detector.py` | the leader's side: compares replicas, and decides |
-| `comparison.py` | what a leader knows while it compares |
-| `new_epoch.py` | how a document leaves the epoch in which a replica was outvoted |
-| `follower.py` | the follower's side: answers questions, and takes over the right state |
-| `reports.py` | the reports on such documents, kept until they are settled |
+| `detector.py` | the leader's side: compares replicas and chooses the correct state |
+| `comparison.py` | the leader's state during a comparison |
+| `new_epoch.py` | decides how to raise the epoch after a replica is outvoted |
+| `follower.py` | the follower's side: responds to the leader and installs the correct state |
+| `reports.py` | stores divergence reports and tracks them until they are resolved |
 """

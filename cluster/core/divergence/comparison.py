@@ -1,6 +1,6 @@
-"""What a leader knows while it compares the replicas of a shard. It is dropped when the leader's term ends.
+"""The state that a leader keeps while it compares the replicas of a shard. It is discarded when the leader's term ends.
 
-Per shard, one range of entries is compared at a time, and one document is examined at a time. Everything else waits.
+Each shard compares one range of entries and examines one document at a time. Further work is queued.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from cluster.shard.replica import ShardReplica
 
 @dataclass(slots=True)
 class FollowerProgress:
-    """The newest sum that a follower sent: `total` over the entries (origin, index]."""
+    """The latest digest that a follower reported for divergence detection: the sum `total` over the entries (origin, index]."""
 
     origin: LogIndex
     index: LogIndex
@@ -25,7 +25,10 @@ class FollowerProgress:
 
 @dataclass(slots=True)
 class Comparison:
-    """Asks all replicas which documents of the entries (since, through] differ. waits_for: replicas that did not answer."""
+    """A pending query to all replicas for the documents that diverged in the entries (since, through].
+
+    waits_for: the replicas that have not responded yet.
+    """
 
     number: int
     since: LogIndex
@@ -36,14 +39,18 @@ class Comparison:
 
 @dataclass(slots=True)
 class Examination:
-    """The state of one document is collected from all replicas. The leader takes no commands for it meanwhile.
+    """The investigation of one diverged document, in which the leader collects its state from all replicas.
 
-    settled: the last entry that may have commands for the document.
-    began_ms: when it was first examined, if it still waits for a voter that is away.
-    asked: the replicas that were asked, this one included; empty until this leader has applied `settled`.
-    outvoted: the replicas that answered and are not of the majority; None until the leader has found itself in the majority.
-        If it then proposes a heal, `settled` is that entry, and `superseded` the document's chain before it.
-    healing: the replicas that were sent the majority's record, each with the chain that it must have then.
+    The leader accepts no commands for the document in the meantime.
+
+    settled: the last entry that may contain commands for the document.
+    began_ms: when the document was first examined, which is earlier than this attempt if it has been waiting for an offline
+    voter.
+    asked: the replicas that were queried, including the leader. Empty until the leader has applied `settled`.
+    outvoted: the replicas that responded and are not in the majority, or None until the leader finds itself in the majority.
+    superseded: the document's chain before the `heal` command, if the leader proposed one. `settled` is then that command's
+    entry.
+    healing: the replicas that were sent the majority's checkpoint, each with the chain that it must confirm.
     """
 
     number: int
@@ -59,20 +66,21 @@ class Examination:
 
     @property
     def awaits_apply(self) -> bool:
-        """Whether the next step follows when the leader has applied `settled`."""
+        """Whether the next step is waiting for the leader to apply `settled`."""
         return not self.asked or (self.outvoted is not None and not self.healing)
 
 
 @dataclass(slots=True)
 class ShardComparison:
-    """What a leader knows about the replicas of one shard, in one term.
+    """A leader's divergence detection state for one shard and term.
 
-    told: the newest sum of each follower. ahead: sums beyond what this leader has applied, to be checked later.
-    postponed: a range of entries to compare next. unanswered: comparisons in a row that some replica did not answer.
-    suspected: documents to examine.
-    waiting: documents that take no commands until a voter is back whose answer decides, or until their epoch can be raised, and
-        since when.
-    retries: for documents with an open report, the pause after their next examination, and when that is due.
+    told: the latest sum from each follower.
+    ahead: sums for entries that the leader has not applied yet, which are checked later.
+    postponed: the range of entries to compare next.
+    unanswered: the number of consecutive comparisons to which some replica did not respond.
+    suspected: the documents that are queued for examination.
+    waiting: the documents that are held until a deciding voter returns or their epoch can be raised, each with its start time.
+    retries: for each document with an open report, the backoff after its next examination, and when that examination is due.
     """
 
     term: Term
@@ -87,14 +95,12 @@ class ShardComparison:
     examined: Examination | None = None
 
     def since(self, item: AppliedItem) -> LogIndex:
-        """The entry after which a follower's sum has something new."""
+        """Return the index after which a follower's sum covers entries that have not been compared yet."""
         told = self.told.get(item.sender)
         return told.index if told is not None and told.origin == item.origin else item.origin
 
     def differs_since(self, item: AppliedItem, digest: AppliedDigest) -> LogIndex | None:
-        """Store a follower's sum. If it differs from this leader's over the new entries, return the entry before them; else
-        None.
-        """
+        """Record a follower's sum. If it differs from the leader's over the new entries, return the index before them."""
         told = self.told.get(item.sender)
         if told is None or told.origin != item.origin:
             told = self.told[item.sender] = FollowerProgress(item.origin, item.origin, 0)
@@ -107,21 +113,21 @@ class ShardComparison:
         earlier = digest.through(since)
         later = digest.through(item.index)
         if earlier is None or later is None:
-            return None  # too old to compare: a difference shows again with the document's next command
+            return None  # too old to compare; the document's next command will reveal any divergence
         return since if difference(later, earlier) != difference(item.total, before) else None
 
     def postpone(self, since: LogIndex, through: LogIndex) -> None:
-        """Add a range to the one that is compared next."""
+        """Extend the range to compare next so that it includes (since, through]."""
         first, last = self.postponed or (since, through)
         self.postponed = min(first, since), max(last, through)
 
     def set_aside(self, examined: Examination) -> None:
-        """End an examination without a result. Its document stays held until the next one, and others are examined."""
+        """End an inconclusive examination so that others can proceed. Its document stays held until it is examined again."""
         self.waiting[examined.name] = examined.began_ms
         self.examined = None
 
     def retry_soon(self) -> None:
-        """A replica may be back that did not answer: examine all documents with an open report as soon as possible."""
+        """Reset the backoff of all documents with an open report, because an unresponsive replica may have returned."""
         self.retries.clear()
 
     @property
@@ -130,9 +136,10 @@ class ShardComparison:
 
 
 def ask_to_recount(replica: ShardReplica, state: ShardComparison, item: AppliedItem, turn: ReadyBuilder) -> bool:
-    """Called by a leader. If a follower's sum contains entries from before the leader's own sums begin, tell the follower where
-    they begin, so that it counts from there too. Else the later entries of this sum would never be compared, and they may be
-    the last ones that change a document. Returns whether the follower was told.
+    """On a leader, ask a follower to restart its sum if it includes entries from before the leader's own sums begin.
+
+    Otherwise the later entries in that sum would never be compared, and they may be the last to change a document. Returns
+    whether the request was sent.
     """
     first = replica.digest.first
     node = replica.members.node_of(item.sender)
@@ -143,7 +150,7 @@ def ask_to_recount(replica: ShardReplica, state: ShardComparison, item: AppliedI
 
 
 def recount(replica: ShardReplica, item: AppliedItem, turn: ReadyBuilder) -> None:
-    """Called by a follower whose leader's sums begin at `item.index`: count again from there, and send the new sum."""
+    """On a follower, restart the sum at `item.index`, where the leader's sums begin, and send the new sum."""
     leader = replica.raft.leader
     node = replica.leader_node
     if leader is not None and node is not None and item.sender == leader and replica.digest.begin_behind(item.index):

@@ -1,22 +1,21 @@
-"""Finds documents whose replicas differ, decides which state is right, and repairs the other replicas.
+"""Detects documents whose replicas have diverged, chooses the correct state, and repairs the other replicas.
 
-Followers send their leader sums over the effects of applied entries (`cluster.shard.model.digest`). If a sum differs from the
-leader's, the leader goes through these steps:
+Followers send their leader sums over the effects of applied entries (`cluster.shard.model.digest`). If a sum differs from its
+own, the leader takes these steps:
 
-    compare     It asks every replica which of the documents that changed in these entries have another chain there.
-    examine     It takes no more commands for such a document. When the commands in flight are applied, it asks every replica
-                for its chain, its record and the first different command.
-    decide      The state of a strict majority of the voters is right. If there is no majority, the document is frozen.
-    heal        It logs a command that raises the document's epoch. When that is applied, the other replicas take over the
-                majority's state. A leader in the minority marks itself as diverged and hands over to a replica of the majority,
-                which continues.
+    compare     It asks every replica which of the documents that changed in those entries have a different hash chain.
+    examine     It stops accepting commands for such a document. Once the commands in flight are applied, it asks every
+                replica for its chain, its checkpoint and the first command that differs.
+    decide      The state that a strict majority of the voters shares is correct. Without a majority, the document is frozen.
+    heal        It logs a command that raises the document's epoch. Once that is applied, the other replicas install the
+                majority's state. A leader in the minority marks itself as diverged and transfers leadership to a replica
+                in the majority, which continues the repair.
 
-Every replica stores the report on such a document until all voters are equal, so that the next leader continues. Followers
-remind their leader of open reports. docs/internals/divergence.md has the whole protocol.
+Every replica stores the divergence report until all voters agree, so that a new leader can continue. Followers resend open
+reports to their leader. docs/internals/divergence.md describes the full protocol.
 
-Invariant: a record is replaced only by the record of a strict majority of the voters, as the leader of the current term
-decides, and only after the epoch has risen. Per shard, one comparison runs and one document is examined at a time, each
-with a time limit.
+Invariant: a checkpoint is replaced only by that of a strict majority of the voters, as determined by the current leader, and
+only after the epoch has been raised. Each shard runs one comparison and one examination at a time, each with a timeout.
 """
 
 from __future__ import annotations
@@ -48,32 +47,36 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.replica import ShardReplica
 
 ANSWER_MS = 1_000.0
-"""How long replicas may take to answer. Then the leader decides without them."""
+"""The timeout for responses from replicas, after which the leader decides without them."""
 
 COMPARISONS_MAX = 10
-"""After this many incomplete comparisons in a row, a range is given up: a damaged replica never answers."""
+"""A range is abandoned after this many consecutive incomplete comparisons, because a corrupt replica never responds."""
 
 RETRY_MS = 1_000.0
 RETRY_MS_MAX = 30_000.0
-"""Time until a document with an open report is examined again. It doubles each time, up to the maximum."""
+"""The initial and maximum exponential backoff before a document with an open report is examined again."""
 
 ANSWERS_SOON_ENTRIES = 256
-"""A replica that lacks more entries than this would answer too late. The document is examined again when it has caught up."""
+"""A replica that lags by more entries would respond too late, so the document is examined again once it has caught up."""
 
 UNDECIDED_MS_MAX = 30_000.0
-"""A document is frozen if voters are missing for this long without whom there is no majority."""
+"""How long to wait for the voters that are needed for a majority before freezing the document."""
 
 SUSPECTED_MAX = 256
-"""Documents of one shard that can wait to be examined. Others are found again with their next command."""
+"""The maximum number of documents per shard that are queued for examination.
+
+Others are detected again on their next command.
+"""
 
 _NEVER = float("inf")
 
 
 class DivergenceDetector:
-    """Compares the replicas of the shards that this node leads, and answers for its own replicas.
+    """Detects and repairs diverged replicas of the shards that this node leads, and responds to the leaders of the others.
 
-    connected: the peers that can be asked. stored: the reports from before the node's start.
-    unexplained: how often sums differed although no document did, as far as logs and histories can show.
+    connected: the peers that can be queried.
+    stored: the reports that were persisted before the node started.
+    unexplained: the number of times that sums differed although logs and histories showed no diverged document.
     """
 
     def __init__(
@@ -87,19 +90,19 @@ class DivergenceDetector:
         self.reports.restore(stored, replicas)
         self._follower = FollowerComparer(replicas, self.reports)
         self._unheard: dict[tuple[ShardId, Name], int] = {}
-        """Documents to examine again because some replica did not answer, and how often that happened."""
+        """Documents to examine again because a replica did not respond, with the number of attempts so far."""
         self._number = 0
         self._retry_ms = _NEVER
         self.unexplained = 0
 
     @property
     def compares(self) -> bool:
-        """Whether documents are being compared, or are to be. That goes on whenever replicas have applied more."""
+        """Whether any comparison is in progress or pending. If so, applying more entries may allow it to advance."""
         return bool(self._busy or self._follower.waits or self.reports.fresh or self.reports.unsaved)
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work."""
         due = 0.0 if self.reports.fresh or self.reports.unsaved else self._retry_ms
         if self._follower.ready:
             return 0.0
@@ -119,9 +122,7 @@ class DivergenceDetector:
     # -- sums --------------------------------------------------------------------------------------------------------
 
     def housekeep(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
-        """As a leader, check the sums that were ahead of this replica. As a follower, send the newest sum unless an
-        acknowledgement has brought it.
-        """
+        """On a leader, check the sums that were ahead of it. On a follower, send the latest sum if no append response has."""
         leader = replica.raft.leader
         node = replica.leader_node
         if replica.serves:
@@ -132,8 +133,9 @@ class DivergenceDetector:
             turn.send_now(node, replica.tell_applied(leader))
 
     def reconnected(self, node: NodeId) -> list[ShardId]:
-        """A peer is connected again. Its answers may settle open reports, and sums that were sent to leaders there may be lost.
-        Returns the shards whose next housekeeping must send them again.
+        """Handle a reconnected peer, whose responses may resolve open reports. Sums sent to leaders on it may have been lost.
+
+        Returns the shards whose next housekeeping pass must resend their sums.
         """
         for state in self._states.values():
             state.retry_soon()
@@ -142,8 +144,9 @@ class DivergenceDetector:
         return [replica.id for replica in again]
 
     def on_applied(self, replica: ShardReplica, item: AppliedItem, now_ms: float, turn: ReadyBuilder) -> None:
-        """Check a follower's sum; one that is ahead of this leader is kept until later. A follower gets its leader's answer
-        here.
+        """On a leader, check a follower's sum, or defer it if it is ahead.
+
+        On a follower, handle a request to restart the sum.
         """
         if not replica.serves:
             recount(replica, item, turn)
@@ -158,8 +161,10 @@ class DivergenceDetector:
             self._check(replica, state, ahead, turn)
 
     def _check(self, replica: ShardReplica, state: ShardComparison, item: AppliedItem, turn: ReadyBuilder) -> None:
-        """Leave a range whose sums differ to `tick`. No document may be loaded now: housekeeping may just have evicted it, and
-        its record is not on the disk before the turn ends.
+        """Queue a range whose sums differ for `tick`.
+
+        No document may be loaded here: housekeeping may have just evicted it, and its checkpoint is not on disk until the turn
+        ends.
         """
         if ask_to_recount(replica, state, item, turn):
             return
@@ -208,7 +213,7 @@ class DivergenceDetector:
         for space, key in reply.differing:
             self._queue(replica, state, (space, key))
             if (space, key) in state.suspected:
-                self.reports.equal.pop((replica.id, (space, key)), None)  # those that were equal may differ again
+                self.reports.equal.pop((replica.id, (space, key)), None)  # replicas that agreed may have diverged again
         comparison.waits_for.discard(reply.sender)
         if not comparison.waits_for:
             self.unexplained += not state.suspected and state.examined is None
@@ -231,7 +236,7 @@ class DivergenceDetector:
         state.examined = Examination(self._number, name, replica.raft.last_index, began_ms, now_ms + ANSWER_MS)
 
     def _ask(self, replica: ShardReplica, examined: Examination, now_ms: float, turn: ReadyBuilder) -> None:
-        """Ask all replicas for their state of a document. Its commands in flight are applied by now."""
+        """Request a document's state from all replicas. Its commands in flight have been applied by now."""
         document = DocumentId(*examined.name)
         live = replica.cache.get(*examined.name)
         first, marks = divergence.history_marks(replica, document, live.epoch, live.index)
@@ -269,7 +274,7 @@ class DivergenceDetector:
         known = self.reports.open.get((replica.id, examined.name))
         if right is not None and set(chains.values()) == {right}:
             if known is not None and (not known.right or known.next_epoch is None):
-                # The replica that differed is away or right by now, but it may have answered clients.
+                # The diverged replica is offline or correct by now, but it may have served clients.
                 if not known.right:
                     known = self.reports.write(replica, examined.name, examined.answers, chains, right, Remedy.HEALING)
                 self._outvote(replica, state, examined, known, right, now_ms, turn)
@@ -279,7 +284,7 @@ class DivergenceDetector:
             if examined.asked <= chains.keys():
                 self._unheard.pop((replica.id, examined.name), None)
             else:
-                self._retry_later(replica, examined.name, now_ms)  # the replica that differs may be the one that did not answer
+                self._retry_later(replica, examined.name, now_ms)  # the unresponsive replica may be the one that diverged
             return
         frozen = divergence.frozen_chains(replica, examined.name, examined.answers.values())
         if right in frozen:
@@ -288,11 +293,11 @@ class DivergenceDetector:
             return
         if right is None and known is None and all(chain == own for chain in chains.values()):
             self._release(replica, state)
-            self._retry_later(replica, examined.name, now_ms)  # the replica that differs did not answer
+            self._retry_later(replica, examined.name, now_ms)  # the diverged replica did not respond
             return
         awaited = [voter for voter in voters if voter not in chains and not divergence.has_no_evidence(replica, voter)]
         undecided = right is None and now_ms - examined.began_ms < UNDECIDED_MS_MAX
-        # If a replica is frozen, the wait has been. Another one would only keep an operator from thawing.
+        # If a replica is already frozen, the wait has happened. Waiting again would only delay an operator's thaw.
         if undecided and not frozen and divergence.majority_possible(counted, voters, awaited):
             report = self.reports.write(replica, examined.name, examined.answers, counted, None, Remedy.WAITING)
             self.reports.publish(replica, report, turn)
@@ -306,7 +311,7 @@ class DivergenceDetector:
         self._outvote(replica, state, examined, report, right, now_ms, turn)
 
     def _freeze(self, replica: ShardReplica, state: ShardComparison, report: Divergence, turn: ReadyBuilder) -> None:
-        """Stop the document. Every replica keeps its own state, so that an operator can choose one."""
+        """Freeze the document. Every replica keeps its own state, so that an operator can choose one."""
         self.reports.publish(replica, report, turn)
         divergence.freeze(replica, report, turn)
         self._release(replica, state)
@@ -323,10 +328,10 @@ class DivergenceDetector:
         now_ms: float,
         turn: ReadyBuilder,
     ) -> None:
-        """A majority has the chain `right`: raise the epoch, then repair the other replicas.
+        """Raise the epoch and then repair the other replicas, given that a majority has the chain `right`.
 
-        A leader in the minority proposes the new epoch too. So its successor has it in the log before it serves, even if the
-        report reaches it late.
+        A leader in the minority also proposes the new epoch, so that its successor has it in the log before serving, even if
+        the report arrives late.
         """
         plan = plan_epoch(replica, report, examined.answers.values(), right)
         if plan.freezes:
@@ -353,12 +358,12 @@ class DivergenceDetector:
     def _heal(
         self, replica: ShardReplica, state: ShardComparison, examined: Examination, now_ms: float, turn: ReadyBuilder
     ) -> None:
-        """Send the majority's state to the outvoted replicas. The document takes no commands until they have it."""
+        """Send the majority's state to the outvoted replicas. The document accepts no commands until they have installed it."""
         assert examined.outvoted is not None, "a majority has decided"
         replica.cache.doubt_yields = False
         live = replica.cache.get(*examined.name)
         if live.chain == examined.superseded:
-            state.set_aside(examined)  # it refused the heal, because it must first come back from the archive
+            state.set_aside(examined)  # the heal was rejected because the document is cold and must be loaded first
             return
         report = replace(self.reports.open[(replica.id, examined.name)], next_epoch=live.epoch)
         self.reports.publish(replica, report, turn)
@@ -384,8 +389,9 @@ class DivergenceDetector:
         now_ms: float,
         turn: ReadyBuilder,
     ) -> None:
-        """This leader is in the minority: stop serving, and hand over to a voter that is right. If the transfer fails, the
-        other replicas elect a leader, because this node's heartbeats no longer list the shard.
+        """Stop serving and transfer leadership to a correct voter, because this leader is in the minority.
+
+        If the transfer fails, the other replicas hold an election, because this node's heartbeats no longer list the shard.
         """
         document = DocumentId(*report.name)
         replica.found_diverged(f"{document} differs from what the majority has", document, turn)
@@ -396,7 +402,7 @@ class DivergenceDetector:
             replica.handle(Transfer(max(heirs, key=lambda peer: (progress[peer], -peer))), now_ms, turn)
 
     def on_healed(self, replica: ShardReplica, item: HealedItem, turn: ReadyBuilder) -> None:
-        """A replica confirms that it took over the majority's state."""
+        """Handle a replica's confirmation that it has installed the majority's state."""
         state = self._states.get(replica.id)
         examined = state.examined if state is not None else None
         if state is None or examined is None or examined.name != (item.space, item.key):
@@ -408,7 +414,7 @@ class DivergenceDetector:
                 self._release(replica, state)
 
     def _release(self, replica: ShardReplica, state: ShardComparison) -> None:
-        """Take commands for the examined document again."""
+        """End the examination and accept commands for its document again."""
         if state.examined is not None:
             name = state.examined.name
             state.examined = None
@@ -416,7 +422,7 @@ class DivergenceDetector:
             state.waiting.pop(name, None)
 
     def _on_reminder(self, replica: ShardReplica, reminder: VerdictItem, turn: ReadyBuilder) -> None:
-        """A follower still has an open report: continue with it, or tell the follower how it was settled."""
+        """Handle an open report from a follower: adopt it, or reply with its resolution."""
         report = reminder.divergence
         node = replica.members.node_of(reminder.sender)
         if not replica.leads or report.settled or node is None:
@@ -424,7 +430,7 @@ class DivergenceDetector:
         known = self.reports.open.get((replica.id, report.name))
         if known is not None:
             if report.right and not known.right and (report.epoch, report.index) == (known.epoch, known.index):
-                self.reports.keep(report)  # this replica has missed the decision
+                self.reports.keep(report)  # this replica missed the decision
             return
         ended = self.reports.end_of(report)
         if ended is None:
@@ -436,7 +442,7 @@ class DivergenceDetector:
     # -- the turn ----------------------------------------------------------------------------------------------------
 
     def on_item(self, replica: ShardReplica, item: DivergenceItem, now_ms: float, turn: ReadyBuilder) -> None:
-        """Take a message from another replica of the shard."""
+        """Handle a message from another replica of the shard."""
         try:
             if isinstance(item, CompareRequest | EvidenceRequest):
                 self._follower.ask(item, turn)
@@ -451,11 +457,12 @@ class DivergenceDetector:
         except StorageDamaged as error:
             replica.found_unreadable(error.message, turn)
         except (CodeMissing, ApplyHalted):
-            pass  # the leader asks again, and the code may be here by then
+            pass  # the leader will retry, and the code may be available by then
 
     def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> list[ShardReplica]:
-        """Take the next steps. Returns the replicas whose state may have changed. Not to be called between apply and the write
-        of its batch, because history is read from the storage engine.
+        """Advance all comparisons. Returns the replicas whose state may have changed.
+
+        Do not call this between apply and the write of its batch, because it reads history from the storage engine.
         """
         if not self.compares and now_ms < self._retry_ms:
             return []
@@ -508,14 +515,14 @@ class DivergenceDetector:
     def _overdue(
         self, replica: ShardReplica, state: ShardComparison, examined: Examination, now_ms: float, turn: ReadyBuilder
     ) -> None:
-        """A time limit of the examined document is over."""
+        """Handle a timeout in the examination of a document."""
         if examined.healing:
-            self._release(replica, state)  # it is examined again, because its report stays open
+            self._release(replica, state)  # its report stays open, so it will be examined again
         elif not examined.awaits_apply:
             self._decide(replica, state, examined, now_ms, turn)
         else:
-            examined.until_ms = now_ms + ANSWER_MS  # this leader has not applied the commands in flight
-            # If they cannot be committed, a quorum may need a replica that waits for a snapshot. Do not withhold it then.
+            examined.until_ms = now_ms + ANSWER_MS  # the leader has not applied the commands in flight yet
+            # If they cannot commit, the quorum may depend on a replica that needs a snapshot, so allow snapshots again.
             replica.cache.doubt_yields = replica.raft.commit_index < examined.settled
 
     def _retry_later(self, replica: ShardReplica, name: Name, now_ms: float) -> None:
@@ -526,7 +533,7 @@ class DivergenceDetector:
         self._retry_ms = min(self._retry_ms, now_ms + RETRY_MS)
 
     def _retry_open(self, now_ms: float, turn: ReadyBuilder) -> None:
-        """Look at all documents that are not settled: examine those that are led here, and remind the leaders of the others."""
+        """Revisit all unresolved documents: examine those of locally led shards, and resend the other reports to leaders."""
         self.reports.fresh = False
         self._retry_ms = now_ms + RETRY_MS if self.reports.open else _NEVER
         for shard, name in list(self._unheard):
@@ -544,7 +551,7 @@ class DivergenceDetector:
                 self._retry_report(replica, self._state_of(replica), name, now_ms, turn)
                 continue
             self.reset(replica)
-            self.reports.equal.pop((shard, name), None)  # they may differ again before this replica leads next
+            self.reports.equal.pop((shard, name), None)  # replicas may diverge again before this one next leads
             if replica.leader_node in self._connected and not replica.leads:
                 leader = replica.raft.leader
                 node = replica.leader_node
@@ -554,8 +561,9 @@ class DivergenceDetector:
     def _retry_report(
         self, replica: ShardReplica, state: ShardComparison, name: Name, now_ms: float, turn: ReadyBuilder
     ) -> None:
-        """Examine a document with an open report again, if a replica can answer that was not seen to be right. If this leader
-        may be the replica that is wrong, or the epoch has yet to rise, hold the document from now on.
+        """Reexamine a document with an open report, if a replica that is not yet confirmed correct can respond.
+
+        The document is held from now on if this leader may be incorrect or the epoch has not been raised yet.
         """
         if self.reports.doubts(replica, name) and name not in state.waiting and replica.cache.owns(*name):
             replica.cache.hold(name, doubted=True)
@@ -571,8 +579,9 @@ class DivergenceDetector:
             self._queue(replica, state, name)
 
     def _is_examined_again(self, replica: ShardReplica, state: ShardComparison, name: Name) -> bool:
-        """Whether an open report leads to more examinations. If it only waits for a voter that is away, which may be for ever,
-        the document is compared like any other.
+        """Return whether an open report requires further examinations.
+
+        If it only awaits an offline voter, which may never return, the document is compared like any other.
         """
         equal = self.reports.equal.get((replica.id, name), set())
         near = LogIndex(replica.raft.commit_index - ANSWERS_SOON_ENTRIES)
@@ -588,7 +597,7 @@ class DivergenceDetector:
         return state
 
     def reset(self, replica: ShardReplica) -> None:
-        """Drop all comparisons of a shard, because leadership ended or a split took documents away. Open reports stay."""
+        """Abandon a shard's comparisons after a loss of leadership or a split. Open reports are kept."""
         replica.cache.release_all()
         self._busy.discard(replica.id)
         self._states.pop(replica.id, None)

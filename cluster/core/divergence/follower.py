@@ -1,7 +1,7 @@
-"""A follower's side of a comparison: it answers its leader's questions about documents, and carries out the leader's verdict.
+"""The follower's side of divergence detection: responds to the leader's queries about documents and executes its verdict.
 
-Invariant: a question about a position in the log is answered only when this replica has applied that far. A record is taken
-over only from the leader of the current term.
+Invariant: a query about a log index is answered only once this replica has applied that index. A checkpoint is accepted only
+from the leader of the current term.
 """
 
 from __future__ import annotations
@@ -27,24 +27,24 @@ Question = CompareRequest | EvidenceRequest
 
 
 class FollowerComparer:
-    """Answers for all replicas of one node."""
+    """Responds to leaders' divergence queries for all local follower replicas, and repairs or freezes documents as ordered."""
 
     def __init__(self, replicas: dict[ShardId, ShardReplica], reports: DivergenceReports) -> None:
         self._replicas = replicas
         self._reports = reports
         self._waiting: dict[tuple[ShardId, type], Question] = {}
-        """The newest question of each kind per shard, if it was not answered yet."""
+        """The latest unanswered query of each type for each shard."""
         self._settled: dict[ShardId, tuple[Name, LogIndex]] = {}
-        """The document of each shard that was last asked for, and an entry that the leader had applied then."""
+        """For each shard, the document that was last examined, and an index that the leader had applied at that time."""
 
     @property
     def waits(self) -> bool:
-        """Whether there are unanswered questions."""
+        """Whether there are unanswered queries."""
         return bool(self._waiting)
 
     @property
     def ready(self) -> bool:
-        """Whether one of them can be answered or dropped now."""
+        """Whether any pending query can be answered or dropped now."""
         for (shard, _), question in self._waiting.items():
             replica = self._replicas.get(shard)
             if replica is None or not replica.health.may_compare or _asked_through(question) <= replica.applied:
@@ -52,25 +52,25 @@ class FollowerComparer:
         return False
 
     def ask(self, question: Question, turn: ReadyBuilder) -> None:
-        """Take a leader's question, and answer it if that is possible now. Raises CodeMissing or StorageDamaged."""
+        """Accept a leader's query, and answer it immediately if possible. Raises CodeMissing or StorageDamaged."""
         self._waiting[(question.shard, type(question))] = question
         self._answer(question, turn)
 
     def answer(self, turn: ReadyBuilder, work_for: WorkFor) -> None:
-        """Answer the questions that can be answered. One that meets a fault is dropped, and the leader asks again."""
+        """Answer the queries that have become answerable. A query that hits a fault is dropped, and the leader retries."""
         for place, question in list(self._waiting.items()):
             replica = self._replicas.get(question.shard)
             if replica is None:
                 del self._waiting[place]
                 continue
-            # The next read finds and reports the damage.
+            # The next read will detect and report any corruption.
             with work_for(replica), suppress(CodeMissing, ApplyHalted, StorageDamaged):
                 self._answer(question, turn)
 
     def _answer(self, question: Question, turn: ReadyBuilder) -> None:
         replica = self._replicas.get(question.shard)
         if replica is None or not replica.health.may_compare:
-            del self._waiting[(question.shard, type(question))]  # a damaged replica gives no evidence
+            del self._waiting[(question.shard, type(question))]  # a corrupt replica's state is not evidence
             return
         node = replica.members.node_of(question.sender)
         if _asked_through(question) > replica.applied or node is None:
@@ -83,7 +83,7 @@ class FollowerComparer:
             turn.send_bulk(node, divergence.give_evidence(replica, question))
 
     def on_verdict(self, replica: ShardReplica, verdict: VerdictItem, turn: ReadyBuilder) -> None:
-        """Store the leader's report, and repair or freeze the document if the report says so."""
+        """Store the leader's report, and repair or freeze the document as it specifies."""
         if replica.leads or verdict.term != replica.raft.term or verdict.sender != replica.raft.leader:
             return
         self._reports.keep(verdict.divergence)
@@ -94,7 +94,7 @@ class FollowerComparer:
         self._reports.look_at_health(replica)
 
     def _take_over(self, replica: ShardReplica, verdict: VerdictItem, turn: ReadyBuilder) -> None:
-        """Replace this replica's state of a document by the majority's, and confirm that."""
+        """Replace the local state of a document with the majority's, and confirm once it is durable."""
         if not replica.health.may_compare:
             return
         name = verdict.divergence.name
@@ -108,5 +108,5 @@ class FollowerComparer:
 
 
 def _asked_through(question: Question) -> LogIndex:
-    """The entry that a replica must have applied before it can answer."""
+    """Return the index that a replica must have applied before it can answer."""
     return question.applied if isinstance(question, CompareRequest) else question.settled

@@ -1,7 +1,7 @@
-"""Decides how a document leaves the epoch in which one of its replicas was outvoted.
+"""Decides how to raise a document's epoch after one of its replicas was outvoted.
 
-Every replica answers reads, and any of them may have led before a restart. No replica can prove that it has shown its state to
-no client. So the epoch rises whichever replica was outvoted.
+Every replica serves reads, and any may have led before a restart, so none can prove that no client has seen its state. The
+epoch is therefore raised regardless of which replica was outvoted.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ from cluster.shard.replica import ShardReplica
 
 
 class EpochPlan(NamedTuple):
-    """What must happen before the document serves again; nothing by default.
+    """The action that raises a diverged document's epoch before it serves again. The default is no action.
 
-    heal: the command that raises the epoch. freezes: the log may not have that command yet, so an operator must thaw the
-    document, which raises the epoch too.
+    heal: the command that raises the epoch.
+    freezes: whether to freeze the document because the log version does not support that command. An operator's thaw then
+    raises the epoch.
     """
 
     heal: LogCommand | None = None
@@ -29,19 +30,22 @@ class EpochPlan(NamedTuple):
 
 
 def plan_epoch(replica: ShardReplica, report: Divergence, answers: Iterable[EvidenceReply], right: bytes) -> EpochPlan:
-    """Plan as the leader, which may itself be outvoted. right: the majority's chain. Raises CodeMissing or StorageDamaged."""
+    """Plan the epoch change on the leader, which may itself be outvoted. Raises CodeMissing or StorageDamaged.
+
+    right: the majority's chain.
+    """
     if replica.id == SYSTEM_SHARD:
         return EpochPlan()  # no client holds a position of the system document, and it must never freeze
     live = replica.cache.get(*report.name)
     records = {answer.chain: answer.record for answer in answers} | {live.chain: live.record()}
     body = records.pop(right)
     majority = decode_record(body)
-    # The report counts too: a replica that differed may be down, or may have replayed the commands correctly since.
+    # Include the report's epoch, because the diverged replica may be down or may have replayed the commands correctly since.
     disputed = max([report.epoch, *(decode_head(record).epoch for record in records.values())])
     if majority.epoch > disputed:
         return EpochPlan()
     if not RULES[replica.metadata.semantics].heals:
-        return EpochPlan(freezes=majority.runs and len(body) <= thaws.RECORD_BYTES_MAX)  # no other freeze could be ended
+        return EpochPlan(freezes=majority.runs and len(body) <= thaws.RECORD_BYTES_MAX)  # freeze only if a thaw is possible
     since = f" since command {report.epoch}.{report.index}" if report.index else ""
     reason = f"replicas differed{since}; the majority is {', '.join(report.right)}"
     return EpochPlan(heals.command(live.id, majority, max(disputed + 1, live.next_epoch), reason))

@@ -1,12 +1,11 @@
-"""Reports on documents whose replicas differ. The leader that finds a difference writes the report, and every replica stores
-it.
+"""Divergence reports. The leader that detects a divergence writes a report, and every replica stores it.
 
-A report is open until every voter was seen to have the majority's state, or the document is frozen. Then it is settled. Every
-replica keeps open reports, so that the next leader continues with them. A replica that was removed from the shard is not waited
-for, and its node drops the report. Reports are stored on disk, so neither an open decision nor the notice to the operator is
-lost in a restart.
+A report is open until every voter is confirmed to have the majority's state or the document is frozen. It is then settled.
+Every replica keeps open reports, so that a new leader can continue the repair. A replica that was removed from the shard is not
+waited for, and its node drops the report. Reports are persisted, so a restart loses neither an open decision nor the warning to
+the operator.
 
-Invariant: a document has at most one open report. The newest REPORTS_KEPT settled ones are kept.
+Invariant: a document has at most one open report. The latest REPORTS_KEPT settled reports are retained.
 """
 
 from __future__ import annotations
@@ -37,12 +36,13 @@ REPORTS_KEPT = 100
 
 
 class DivergenceReports:
-    """The reports that one node stores. peers: the other replicas of a shard whose nodes are connected.
+    """One node's store of open and settled reports about documents whose replicas have diverged.
 
-    equal: for each open report, the replicas that were seen to have the majority's state. Only the leader knows them.
-    fresh: whether open reports should be looked at in the next turn.
-    unsaved: whether the reports have changed since they were stored.
-    news: reports that this node wrote or settled, for its log. The owner of the pump empties this list.
+    peers: returns the other replicas of a shard whose nodes are connected.
+    equal: for each open report, the replicas that are confirmed to have the majority's state. Only the leader tracks this.
+    fresh: whether the next turn should revisit the open reports.
+    unsaved: whether the reports have changed since they were persisted.
+    news: the reports that this node wrote or settled. The driver logs them and clears the list.
     """
 
     def __init__(self, node: NodeId, peers: Callable[[ShardReplica], dict[ReplicaId, NodeId]]) -> None:
@@ -52,13 +52,13 @@ class DivergenceReports:
         self.equal: dict[tuple[ShardId, Name], set[ReplicaId]] = {}
         self._settled: list[Divergence] = []
         self._announced: dict[tuple[ShardId, Name], tuple[Remedy, int | None]] = {}
-        """What `news` last said about each open report."""
+        """The remedy and next epoch with which each open report was last added to `news`."""
         self.fresh = False
         self.unsaved = False
         self.news: list[Divergence] = []
 
     def restore(self, stored: Iterable[Divergence], replicas: Mapping[ShardId, ShardReplica]) -> None:
-        """Take the reports from before the node's start, except for open ones on documents that have left their replica."""
+        """Load the persisted reports, except open ones for documents that their local replica no longer owns."""
         for report in stored:
             replica = replicas.get(report.shard)
             if report.settled or (replica is not None and replica.cache.owns(*report.name)):
@@ -66,7 +66,10 @@ class DivergenceReports:
         self.unsaved = False
 
     def save(self, batch: Batch) -> None:
-        """Store the reports if they have changed. Keys in the path of a field are left out: an erasure would not reach them."""
+        """Persist the reports if they have changed.
+
+        Keys in a field's path are omitted, because erasure would not reach them.
+        """
         if self.unsaved:
             self.unsaved = False
             reports = [*self._settled, *self.open.values()]
@@ -78,8 +81,9 @@ class DivergenceReports:
         return [*self.open.values(), *reversed(self._settled)]
 
     def listed(self, replica_of: Callable[[Name], ShardReplica | None]) -> Iterator[Divergence]:
-        """`all`, for operators. Only a replica of a frozen document knows whether it was thawed since, so other nodes leave its
-        report out. Raises StorageDamaged.
+        """Like `all`, but for display to operators. Raises StorageDamaged.
+
+        Only a replica of a frozen document knows whether it has been thawed since, so other nodes omit its report.
         """
         for report in self.all():
             if report.remedy is not Remedy.FROZEN:
@@ -96,11 +100,14 @@ class DivergenceReports:
         right: bytes | None,
         remedy: Remedy,
     ) -> Divergence:
-        """Write the report on a document, or update its open one. The first different command stays the same, unless an earlier
-        one is found, or replicas differ in another epoch: a repair or a freeze concerns the epoch of its report.
+        """Build a document's report, or update its open one. Raises CodeMissing or StorageDamaged.
 
-        answers: from the other replicas. chains: those that count for the majority. right: the majority's chain, if there is
-        one. Raises CodeMissing or StorageDamaged.
+        The first differing command changes only if an earlier one is found, or if replicas diverge in another epoch, because a
+        repair or freeze applies to the epoch in its report.
+
+        answers: the responses from the other replicas.
+        chains: the chains that count toward a majority.
+        right: the majority's chain, if there is one.
         """
         nodes = dict(replica.raft.configuration.places)
         sides = divergence.sides_of(chains, nodes)
@@ -117,13 +124,13 @@ class DivergenceReports:
             heard = {nodes[peer] for peer in (*chains, *answers)}
             unheard = (Side(side.chain, tuple(node for node in side.nodes if node not in heard)) for side in known.sides)
             sides = (*sides, *(side for side in unheard if side.nodes))
-            # The leader of that time may turn out to be wrong only now, under another leader.
+            # The leader at the time of the divergence may be found incorrect only now, under a later leader.
             judged = right is not None and known.leader in {nodes[peer] for peer in chains}
             misled = misled or known.misled or (judged and known.leader not in good)
             if against is None or (known.epoch == live.epoch and 0 < known.index <= (index or known.index)):
                 return msgspec.structs.replace(known, remedy=remedy, sides=sides, right=good, misled=misled)
         epoch = live.epoch
-        if against is None:  # restarts have lost the report that led to the heal
+        if against is None:  # the report that led to the heal was lost in restarts
             against = min(differing, key=lambda answer: decode_head(answer.record).epoch)
             epoch = decode_head(against.record).epoch
         differs, path = divergence.what_differs(live.record(), against.record)
@@ -144,9 +151,10 @@ class DivergenceReports:
     def open_doubt(
         self, replica: ShardReplica, name: Name, answers: Mapping[ReplicaId, EvidenceReply], own: bytes, turn: ReadyBuilder
     ) -> None:
-        """As soon as one replica differs, send an open report to all, before the other answers are there. If only the leader
-        knew of the difference and failed, the next leader could be the wrong replica, and send its state to others in
-        snapshots. Raises CodeMissing or StorageDamaged.
+        """Broadcast an open report as soon as one replica differs, without waiting for the remaining responses.
+
+        If only the leader knew of the divergence and then failed, the incorrect replica could become leader and spread its
+        state through snapshots. Raises CodeMissing or StorageDamaged.
         """
         members = {peer for peer, _ in replica.raft.configuration.places}
         answers = {sender: answer for sender, answer in answers.items() if sender in members}
@@ -163,7 +171,7 @@ class DivergenceReports:
         answers: Mapping[ReplicaId, EvidenceReply],
         chains: Mapping[ReplicaId, bytes],
     ) -> Mapping[ReplicaId, bytes]:
-        """The chains of replicas that did not copy their state from another one after it differed. Raises StorageDamaged."""
+        """Return the chains of the replicas that did not copy another's state after the divergence. Raises StorageDamaged."""
         copied = {sender: answer.copied_through for sender, answer in answers.items()}
         copied[replica.replica] = replica.cache.copied_through
         if not any(copied.values()):
@@ -178,12 +186,12 @@ class DivergenceReports:
         counted: Mapping[ReplicaId, bytes],
         chains: Mapping[ReplicaId, bytes],
     ) -> Mapping[ReplicaId, bytes]:
-        """Add the chains of voters that did not answer, as far as the open report knows them.
+        """Add the chains of unresponsive voters, as far as the open report records them.
 
-        If the report names a majority, its members keep their vote if they are absent or have copied the same state since, so
-        that a decision about a command is final. This holds only while its other members agree, and all others differ from them
-        since the same command. If the report names no majority, an absent voter counts for the chain that it had, provided that
-        some replica still has this chain.
+        If the report names a majority, its members keep their votes even if they are absent or have since copied the same
+        state, so that a decision about a command is final. This holds only while its other members agree, and all other
+        replicas differ from them at the same command. If the report names no majority, an absent voter counts for the chain
+        that it had, provided that some replica still has that chain.
         """
         known = self.open.get((replica.id, name))
         live = replica.cache.get(*name)
@@ -204,7 +212,7 @@ class DivergenceReports:
         return {**counted, **{voter: right for voter in members if chains.get(voter, right) == right}}
 
     def parted_at(self, replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply]) -> LogIndex:
-        """The entry that has the first different command; 0 if it is unknown. Raises StorageDamaged."""
+        """Return the index of the entry with the first differing command, or 0 if unknown. Raises StorageDamaged."""
         known = self.open.get((replica.id, name))
         if known is not None and known.log_index:
             return LogIndex(known.log_index)
@@ -214,7 +222,7 @@ class DivergenceReports:
         return LogIndex(found[0].log_index) if found is not None else LogIndex(0)
 
     def publish(self, replica: ShardReplica, report: Divergence, turn: ReadyBuilder) -> None:
-        """Store a report here and send it to the other replicas. It is news if its remedy or next epoch changed."""
+        """Store a report and send it to the other replicas. It is added to `news` if its remedy or next epoch has changed."""
         key = (report.shard, report.name)
         if self._announced.get(key) != (report.remedy, report.next_epoch):
             self._announced[key] = report.remedy, report.next_epoch
@@ -245,11 +253,11 @@ class DivergenceReports:
         del self._settled[:-REPORTS_KEPT]
 
     def retry_soon(self) -> None:
-        """Look at the open reports in the next turn. One of their shards may have a new leader, or a replica may be back."""
+        """Revisit the open reports in the next turn, because a shard may have a new leader or a replica may have returned."""
         self.fresh = bool(self.open) or self.fresh
 
     def seen_equal(self, replica: ShardReplica, name: Name, replicas: Iterable[ReplicaId], turn: ReadyBuilder) -> None:
-        """These replicas have the majority's state. Settle the report if all voters have it."""
+        """Record that `replicas` have the majority's state, and settle the report once all voters do."""
         report = self.open.get((replica.id, name))
         if report is None:
             return
@@ -260,20 +268,21 @@ class DivergenceReports:
             self.publish(replica, msgspec.structs.replace(report, remedy=Remedy.HEALED), turn)
 
     def try_settle(self, replica: ShardReplica, name: Name, turn: ReadyBuilder) -> bool:
-        """Settle a report if the replicas that are still wrong are no voters any more. Returns whether it is settled."""
+        """Settle a report if the replicas that are still incorrect are no longer voters. Returns whether it is settled."""
         if self.equal.get((replica.id, name)):
             self.seen_equal(replica, name, (), turn)
         return (replica.id, name) not in self.open
 
     def forget(self, shard: ShardId, name: Name) -> None:
-        """Drop an open report, because this node has no replica of the shard any more. Other replicas keep it."""
+        """Drop an open report because this node no longer has a replica of the shard. The other replicas keep it."""
         self.unsaved |= self.open.pop((shard, name), None) is not None
         self.equal.pop((shard, name), None)
         self._announced.pop((shard, name), None)
 
     def divided(self, replica: ShardReplica, heir: ShardId) -> None:
-        """A shard was split: move the open reports on documents that left it to the new shard, if this node has a replica of
-        it. The replica may have differed in nothing else.
+        """After a split, move the open reports for documents that left to the new shard, if it has a local replica.
+
+        The parent replica is marked healthy again if those documents were its only divergence.
         """
         for (shard, name), report in list(self.open.items()):
             if shard == replica.id and not replica.cache.owns(*name):
@@ -281,36 +290,39 @@ class DivergenceReports:
                 if heir:
                     self.keep(msgspec.structs.replace(report, shard=heir))
             elif shard == replica.id and replica.serves and self.doubts(replica, name):
-                replica.cache.hold(name, doubted=True)  # the split has ended all comparisons, and released their documents
+                replica.cache.hold(name, doubted=True)  # the split reset all comparisons and released their documents
                 self.fresh = True
         self.look_at_health(replica)
 
     def look_at_health(self, replica: ShardReplica) -> None:
-        """A replica that differed is well again when no open report says that it is wrong."""
+        """Clear a replica's `diverged` flag once no open report shows it to be incorrect."""
         if replica.health.diverged and not self.contradicted(replica.id):
             replica.health = replica.health.after(HealthEvent.DIVERGENCE_HEALED)
 
     def end_of(self, report: Divergence) -> Divergence | None:
-        """The settled form of a report that another replica still has open; None if it is not known."""
+        """Return the settled version of a report that another replica still has open, or None if there is none."""
         place = (report.shard, report.name, report.epoch, report.index)
         settled = reversed(self._settled)
         return next((each for each in settled if (each.shard, each.name, each.epoch, each.index) == place), None)
 
     def taken_over(self, report: Divergence) -> None:
-        """This node took over the majority's state. The report stays open until all voters have it."""
+        """Record that this node has installed the majority's state. The report stays open until all voters have it."""
         self.keep(msgspec.structs.replace(report, right=tuple(sorted({*report.right, self._node}))))
 
     def doubts(self, replica: ShardReplica, name: Name) -> bool:
-        """Whether this leader must hold the document of an open report: no majority is known, the epoch may not have risen yet,
-        or this replica was outvoted and was not seen to be right since.
+        """Return whether this leader must hold the document of an open report.
+
+        It must if no majority is known, if the epoch may not have been raised yet, or if this replica was outvoted and has not
+        been confirmed correct since.
         """
         report = self.open[(replica.id, name)]
         outvoted = self._node in report.wrong and replica.replica not in self.equal.get((replica.id, name), ())
         return outvoted or not report.right or report.next_epoch is None
 
     def contradicted(self, shard: ShardId) -> bool:
-        """Whether a majority had another state of any document of the shard than this node, according to the open reports. If
-        no majority ever agreed on a document, no replica is wrong about it.
+        """Return whether an open report shows that a majority outvoted this node on any document of the shard.
+
+        If no majority ever agreed on a document, no replica counts as incorrect about it.
         """
         return any(
             at == shard and self._node in each.wrong and (bool(each.right) or each.misled)

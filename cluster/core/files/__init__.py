@@ -1,8 +1,10 @@
-"""Large files, whose bytes are beside the documents that name them (decision 0025). In the order in which a file meets them:
+"""Replication of large files, which are stored outside the documents that reference them (decision 0025).
 
-task.py        what gives the others their turn
-quorum.py    the leader asks the other voters to keep an uploaded file, and they answer when they have it on their disks
-fetcher.py    a node fetches what it lacks from others, part by part
-catch_up.py   a replica moves only with its files
-reconciler.py     what nobody names any more goes; what a replica here names and this node lacks is found
+The modules follow the life cycle of a file:
+
+    task.py         the background task that runs the other modules
+    quorum.py       replicates an upload to a quorum of voters before a command references it
+    fetcher.py      downloads missing files from peers, chunk by chunk
+    catch_up.py     delays a replica move until the target node has the shard's files
+    reconciler.py   deletes unreferenced files, and finds referenced ones that are missing
 """

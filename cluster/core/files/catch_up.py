@@ -1,8 +1,10 @@
-"""Lets a replica that moves wait until its new node has the large files, too. Otherwise several moves in a row could leave a
-file behind on nodes that have left the shard. No move waits for a file that all reachable nodes lack. It could wait for ever,
-because a lost node is removed only when its replicas have moved. A node that comes back keeps their files for an hour.
+"""Delays a replica move until the target node also has the shard's large files.
 
-The leader asks the node while a move waits, so nobody has to tell it.
+Otherwise, consecutive moves could leave a file only on nodes that have left the shard. A move does not wait for a file that no
+reachable node has. That wait could be indefinite, because a lost node is removed only after its replicas have moved. If that
+node returns, it keeps the files of those replicas for an hour.
+
+The leader polls the target node while a move waits, so no notifications are needed.
 """
 
 from __future__ import annotations
@@ -19,11 +21,14 @@ from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS: Final = 200.0
 KNOWN_MS: Final = 10_000.0
-"""How long an answer counts. The next step of a move comes within a second."""
+"""How long a confirmation stays valid. The next step of a move follows within a second."""
 
 
 class FileCatchUpTracker:
-    """Of all shards that this node leads, or learns."""
+    """Checks whether the target node of a replica move has all of the shard's large files.
+
+    It implements both sides: the leader's query and the learner's reply.
+    """
 
     def __init__(self, context: CoreContext, files: Files) -> None:
         self._connected = context.connected
@@ -36,7 +41,7 @@ class FileCatchUpTracker:
         self._complete_ms: dict[tuple[ShardId, NodeId], float] = {}
 
     def has_all(self, replica: ShardReplica, node: NodeId, now_ms: float) -> bool:
-        """Whether a node has all files that the documents of a shard name. Asks it, if that is not known."""
+        """Return whether a node has all files that a shard's documents reference. If that is unknown, query the node."""
         name = (replica.id, node)
         if now_ms - self._complete_ms.get(name, -math.inf) < KNOWN_MS or not _names_any(replica):
             self._asked_ms.pop(name, None)
@@ -48,7 +53,7 @@ class FileCatchUpTracker:
         return False
 
     def on_query(self, node: NodeId, item: FilesQuery, now_ms: float) -> None:
-        """A leader waits for this node. Without an answer it asks again."""
+        """Reply to a leader's query if this node has all obtainable files of the shard. Otherwise, the leader asks again."""
         replica = self._replicas.get(item.shard)
         if replica is None or item.shard in self._files.unread or replica.stored.partial is not None:
             return
@@ -60,14 +65,14 @@ class FileCatchUpTracker:
             self._turn.send_when_durable(node, FilesReply(item.shard))
 
     def on_reply(self, node: NodeId, item: FilesReply, now_ms: float) -> None:
-        """The node has them all."""
+        """Record that a node has all files of a shard."""
         if (item.shard, node) in self._asked_ms:
             self._complete_ms[item.shard, node] = now_ms
 
 
 def _names_any(replica: ShardReplica) -> bool:
-    """Whether some document of a shard names a large file."""
+    """Return whether any document of a shard references a large file."""
     try:
         return bool(replica.stored.named_files(b"", 1)[0])
     except StorageDamaged:
-        return True  # the name is there, only its size cannot be read
+        return True  # a reference exists, and only its size is unreadable

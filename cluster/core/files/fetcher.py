@@ -1,10 +1,10 @@
-"""Fetches the files that this node should have and has not, from whoever has them.
+"""Downloads the large files that this node should have but does not, from any peer that has them.
 
-It does not matter why one is lacking: a client has just uploaded it, this replica is new or was away, a disk has damaged it, or
-a copied document names it. The receiver asks for one part after the other, and checks the hash at the end. So a transfer needs
-no state at its sender, and one that lost its sender goes on with the next.
+The cause does not matter: a client has just uploaded the file, the replica is new or was offline, the local copy is corrupt, or
+a copied document references it. The receiver requests chunks sequentially and verifies the hash at the end. The sender
+therefore keeps no state, and a download that loses its sender continues with another.
 
-Invariant: parts of different senders make one file only if the whole has its hash.
+Invariant: chunks from different senders form a file only if the hash of the whole matches.
 """
 
 from __future__ import annotations
@@ -24,19 +24,22 @@ from cluster.storage.files import PART_BYTES, StoredFile, part_bytes, part_count
 
 AT_ONCE_MAX: Final = 4
 ANSWER_MS: Final = 2_000.0
-"""A node that does not answer for so long is not asked for this file again, until all others were."""
+"""The timeout for a chunk. A node that exceeds it is not asked for this file again until all others have been."""
 BEGUN_MAX: Final = 256
-"""Files that are looked for in one turn, if nobody has them."""
+"""The maximum number of downloads that one turn tries to start. This matters when no peer has the files."""
 PAUSE_MS: Final = 10_000.0
-"""Between two rounds of questions for a file that nobody has."""
+"""The pause between two rounds of requests for a file that no peer has."""
 
 
 class _Download:
-    """A file that arrives. source: the node that was asked last. refused: nodes that lack it, or did not answer. lacking: those
-    that said that they lack it.
+    """The state of one large file's download from peers.
 
-    archived: whether one of them said that the archive has it. asked_ms: when the last question was; infinite while the next
-    one waits for `due_ms`, which is infinite otherwise.
+    source: the node that was asked last.
+    refused: the nodes that do not have the file or did not respond.
+    lacking: the subset that reported that they do not have it.
+    archived: whether a sender reported that the file is in the archive.
+    asked_ms: when the last request was sent, or infinity while the next one is rate-limited.
+    due_ms: when the rate-limited request may be sent, or infinity.
     """
 
     __slots__ = ("archived", "asked_ms", "due_ms", "lacking", "number", "receipt", "refused", "sha", "size", "source")
@@ -55,7 +58,7 @@ class _Download:
 
 
 class FileFetcher:
-    """All of a node."""
+    """Downloads the large files that this node is missing, verifies their hashes, and serves chunks to peers."""
 
     def __init__(self, context: CoreContext, files: Files, bytes_per_second: int, now_ms: float) -> None:
         self._node = context.node
@@ -66,14 +69,14 @@ class FileFetcher:
         self._files = files
         self._open: dict[str, _Download] = {}
         self._paused: dict[str, float] = {}
-        """Files that nobody had, and when to ask again."""
+        """Files that no peer had, each with its retry time."""
         self._promised: dict[str, list[tuple[NodeId, Hold]]] = {}
-        """Who waits for this node to have a file. These come first, and at any speed."""
+        """The leaders that are waiting for this node to store each file. These downloads go first and are not rate-limited."""
         self._rate = TokenBucket(bytes_per_second, 2 * PART_BYTES, now_ms)
 
     @property
     def deadline_ms(self) -> float:
-        """When there is something to do, if nothing arrives. In the past if that is now."""
+        """When `tick` next has work without new input. A time in the past means now."""
         if self._files.no_room or not (self._files.lacking or self._open or self._paused):
             return math.inf
         if len(self._open) < AT_ONCE_MAX and any(
@@ -84,7 +87,7 @@ class FileFetcher:
         return min([*waiting, *self._paused.values()], default=math.inf)
 
     def fetch(self, hold: Hold, node: NodeId) -> None:
-        """A leader waits until this node has an uploaded file."""
+        """Download an uploaded file for which the leader on `node` is waiting."""
         waiting = self._promised.setdefault(hold.hash, [])
         if (node, hold) not in waiting:
             waiting.append((node, hold))
@@ -92,7 +95,10 @@ class FileFetcher:
         self._files.lacking[hold.hash] = hold.size
 
     def ask_anew(self, hold: Hold) -> None:
-        """Forget who lacked a promised file, and ask again at once. After a restart nobody was asked yet."""
+        """Retry a held file immediately, discarding earlier negative replies.
+
+        After a restart, this starts the first attempt.
+        """
         self._files.lacked_by.pop(hold.hash, None)
         self._paused.pop(hold.hash, None)
         if hold.hash in self._open:
@@ -101,7 +107,7 @@ class FileFetcher:
         self._files.need(hold.hash, hold.size)
 
     def tick(self, now_ms: float) -> None:
-        """Begin with what is lacking, and ask the next node where one did not answer."""
+        """Start downloads of missing files, and switch to another source after a timeout."""
         for hash in [hash for hash, due_ms in self._paused.items() if now_ms >= due_ms]:
             del self._paused[hash]
         for hash in [hash for hash in self._promised if hash not in self._files.lacking]:
@@ -132,7 +138,7 @@ class FileFetcher:
         self._ask(hash, receipt, now_ms)
 
     def _pause(self, hash: str, receipt: _Download, now_ms: float) -> None:
-        """No node that can be asked has a file. A leader that still waits for it asks again before the next round."""
+        """Back off because no reachable node has the file. A leader that still needs it triggers an earlier retry."""
         self._paused[hash] = now_ms + PAUSE_MS
         self._files.lacked_by[hash] = receipt.lacking | {self._node}
         awaited = self._promised.pop(hash, None)
@@ -140,7 +146,7 @@ class FileFetcher:
             self._files.found_nowhere(hash, certain=receipt.lacking.issuperset(self._peers))
 
     def _ask(self, hash: str, receipt: _Download, now_ms: float) -> None:
-        """Ask for the next part."""
+        """Request the next chunk."""
         if receipt.source is None or receipt.source not in self._connected:
             receipt.source = self._next_source(hash, receipt)
         if receipt.source is None:
@@ -151,8 +157,9 @@ class FileFetcher:
         self._turn.send_now(receipt.source, PartRequest(hash, receipt.number))
 
     def _next_source(self, hash: str, receipt: _Download) -> NodeId | None:
-        """Who may have it: first who wants this node to have it, then the others, each file in another order. Those who
-        answer nothing at present come last.
+        """Choose the next node to ask for a file.
+
+        Waiting leaders come first, then other peers in an order that depends on the hash. Unresponsive peers come last.
         """
         left = self._connected - receipt.refused
         left = self._liveness.reachable(left) or left
@@ -163,7 +170,7 @@ class FileFetcher:
         return others[int(hash[:8], 16) % len(others)] if others else None
 
     def _refuse(self, hash: str, receipt: _Download, now_ms: float) -> None:
-        """Its source has not answered, or lacks it."""
+        """Switch to another source, because the current one timed out or does not have the file."""
         if receipt.source is not None:
             receipt.refused.add(receipt.source)
             receipt.source = None
@@ -173,11 +180,11 @@ class FileFetcher:
         self._files.store.give_up(self._turn.batch, self._open.pop(hash).receipt)
 
     def on_part(self, node: NodeId, item: PartReply, now_ms: float) -> None:
-        """A part has come."""
+        """Store a received chunk and request the next one."""
         receipt = self._open.get(item.hash)
         if receipt is None or node != receipt.source or item.number != receipt.number:
             return
-        if item.hash not in self._files.lacking:  # it was uploaded since the last turn
+        if item.hash not in self._files.lacking:  # it was uploaded directly since the last turn
             self._end(item.hash)
             return
         if not item.size:
@@ -198,7 +205,7 @@ class FileFetcher:
                 receipt.asked_ms, receipt.due_ms = math.inf, due_ms
         elif receipt.sha.hexdigest() == item.hash:
             self._complete(item.hash, receipt)
-        else:  # one of its senders has damaged bytes
+        else:  # one of the senders has a corrupt copy
             self._end(item.hash)
             self._paused[item.hash] = now_ms + ANSWER_MS
 
@@ -209,7 +216,7 @@ class FileFetcher:
             self._turn.send_after_sync(node, HoldReply(hold.space, hold.key, hold.upload, hold))
 
     def on_request(self, node: NodeId, item: PartRequest, now_ms: float) -> None:
-        """Another node lacks a file. A damaged one is fetched anew, and the other node asks the next."""
+        """Send a chunk to a peer. If the local copy is corrupt, it is fetched again, and the peer tries another node."""
         files, reply = self._files, PartReply(item.hash, item.number, 0, b"")
         try:
             file = files.store.find(item.hash)
@@ -220,7 +227,7 @@ class FileFetcher:
         self._turn.send_bulk(node, reply)
 
     def disconnected(self, node: NodeId, now_ms: float) -> None:
-        """Whoever waited for this node's answer asks again."""
+        """Expire the requests that are outstanding to a disconnected node, so that they are retried."""
         for receipt in self._open.values():
             if receipt.source == node:
                 receipt.asked_ms = now_ms - ANSWER_MS

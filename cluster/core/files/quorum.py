@@ -1,7 +1,7 @@
-"""Sees to it that a majority of a shard's voters has an uploaded file before a command names it.
+"""Ensures that a majority of a shard's voters has an uploaded file before a command references it.
 
-The leader asks the voters, and each answers after its sync. If the message or the answer is lost, or a new leader knows nothing
-of the upload, this happens again while somebody waits: nobody has to remember anything.
+The leader asks each voter to hold the file, and the voter replies after its fsync. The exchange is repeated for as long as a
+client is waiting, so a lost message or a new leader needs no persistent protocol state.
 """
 
 from __future__ import annotations
@@ -19,11 +19,16 @@ from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS: Final = 500.0
 KNOWN_MS: Final = 10_000.0
-"""How long it is remembered that nodes know nothing of an upload. Whoever sent its name must be refused by then."""
+"""How long to cache that nodes do not know an upload. The client that referenced it must be rejected within this time."""
 
 
 class FileQuorumTracker:
-    """Of all shards of this node. receipts: brings the files that are promised and not here."""
+    """Replicates uploaded files to a quorum of their shard's voters before commands may reference them.
+
+    It implements both the leader's and the voters' side, for all local shards.
+
+    fetcher: downloads the files that this node has agreed to hold but does not have yet.
+    """
 
     def __init__(self, context: CoreContext, files: Files, fetcher: FileFetcher) -> None:
         self._node = context.node
@@ -35,13 +40,13 @@ class FileQuorumTracker:
         self._files = files
         self._fetcher = fetcher
         self._due_ms: dict[Upload, float] = {}
-        """When to look again at each upload that was asked about."""
+        """When to recheck each upload for which requests were sent."""
         self._known_until_ms: dict[Upload, float] = {}
-        """Until when it is remembered that nodes know nothing of an upload."""
+        """When the cached replies that nodes do not know an upload expire."""
 
     @property
     def deadline_ms(self) -> float:
-        """When voters must be asked, or asked again."""
+        """When requests to voters must next be sent or repeated."""
         if self._files.promised_soon:
             return -math.inf
         if not self._files.wanted:
@@ -49,7 +54,7 @@ class FileQuorumTracker:
         return min(self._due_ms.get(upload, -math.inf) for upload in self._files.wanted)
 
     def tick(self, now_ms: float) -> None:
-        """Ask about the uploads for which leaders here wait."""
+        """Send requests for the uploads that local leaders are waiting for."""
         for hold in self._files.promised_soon.values():
             self._files.renew(hold, self._turn.batch)
             self._files.need(hold.hash, hold.size)
@@ -62,15 +67,16 @@ class FileQuorumTracker:
                 self._due_ms[upload] = now_ms + ASK_AGAIN_MS
                 self._ask(replica, upload, silent)
             elif upload in self._files.unknown and now_ms < self._known_until_ms.setdefault(upload, now_ms + KNOWN_MS):
-                self._due_ms[upload] = now_ms + ASK_AGAIN_MS  # a voter may come back, or its answer go with its connection
+                self._due_ms[upload] = now_ms + ASK_AGAIN_MS  # a voter may return, or its reply be lost with its connection
             else:
                 self._files.forget(upload)
                 self._known_until_ms.pop(upload, None)
                 self._due_ms.pop(upload, None)
 
     def _look_for_bytes(self, upload: Upload) -> None:
-        """Fetch an upload that this node has only promised, and note who lacks it, too. What nodes said before the leader
-        wanted it does not count: they may have got it since.
+        """Fetch an upload for which this node has a hold but no data, and record which other nodes are missing it.
+
+        Replies from before the leader needed the upload are discarded, because those nodes may have received it since.
         """
         hold = self._files.find(*upload)
         if hold is None:
@@ -82,8 +88,10 @@ class FileQuorumTracker:
             self._files.unknown[upload] = set(self._files.lacked_by[hold.hash])
 
     def _silent(self, replica: ShardReplica, upload: Upload) -> list[NodeId]:
-        """The voters that can be asked and have not answered. None once a majority has the file: one with a full disk never
-        answers, and the others fetch it when a command names it.
+        """Return the reachable voters that have not replied yet.
+
+        The list is empty once a majority has the file. A voter with a full disk never replies, and the others fetch the file
+        when a command references it.
         """
         configuration = replica.raft.configuration
         halves = [[*map(replica.members.node_of, half)] for half in (configuration.voters, configuration.outgoing) if half]
@@ -105,24 +113,27 @@ class FileQuorumTracker:
             elif self._files.has(hold.hash):
                 self._turn.files_kept.append(hold.upload)
 
-    # -- the other voters --------------------------------------------------------------------------------------------
+    # -- the voter's side --------------------------------------------------------------------------------------------
 
     def on_request(self, node: NodeId, item: HoldRequest, now_ms: float) -> None:
-        """A leader wants this node to keep a file. Raises InvalidRequest if it is of another shard."""
+        """Handle a leader's request to hold a file. Raises InvalidRequest if its document belongs to another shard."""
         hold = item.hold
         if self._router.shard_of(hold.space, hold.key) != item.shard:
             raise InvalidRequest(f"{hold.space}/{hold.key} is not of shard {item.shard}")
         if item.shard not in self._replicas or self._files.no_room:
-            return  # the leader asks again, and mostly goes on without this node
+            return  # the leader retries, and can usually proceed without this node
         before = self._files.find((hold.space, hold.key), hold.upload)
         if before is None:
             self._files.keep(hold, self._turn.batch)
-        elif before.until_ms < hold.until_ms:  # a copy that is asked for again gets more time
+        elif before.until_ms < hold.until_ms:  # a repeated request extends the hold
             self._files.renew(hold, self._turn.batch)
         self._promise(node, hold)
 
     def on_query(self, node: NodeId, item: HoldQuery, now_ms: float) -> None:
-        """A new leader asks for an upload. A promise without the bytes is of no use to it: they may never come."""
+        """Handle a new leader's query for an upload.
+
+        A hold without data counts as absent, because the data may never arrive.
+        """
         hold = self._files.find((item.space, item.key), item.upload)
         if hold is None or not self._files.has(hold.hash):
             self._turn.send_now(node, HoldReply(item.space, item.key, item.upload, None))
@@ -130,14 +141,14 @@ class FileQuorumTracker:
             self._promise(node, hold)
 
     def _promise(self, node: NodeId, hold: Hold) -> None:
-        """Answer once the bytes are on the disk."""
+        """Confirm a hold once the file is durable."""
         if self._files.has(hold.hash):
             self._turn.send_when_durable(node, HoldReply(hold.space, hold.key, hold.upload, hold))
         else:
             self._fetcher.fetch(hold, node)
 
     def on_reply(self, node: NodeId, item: HoldReply, now_ms: float) -> None:
-        """A voter has the file, or does not have the upload."""
+        """Handle a voter's reply, which either confirms that it has the file or reports that it does not know the upload."""
         upload = ((item.space, item.key), item.upload)
         if upload not in self._files.wanted:
             return
@@ -149,4 +160,4 @@ class FileQuorumTracker:
             self._files.keep(item.hold, self._turn.batch)
             self._fetcher.fetch(item.hold, node)
             self._files.unknown.pop(upload, None)
-            self._due_ms.pop(upload, None)  # now the others can be asked to have it
+            self._due_ms.pop(upload, None)  # the other voters can now be asked to hold it

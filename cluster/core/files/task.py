@@ -1,4 +1,4 @@
-"""The part of a node that deals with large files."""
+"""The background task for large files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cluster.shard.model.uploads import Uploads
 
 
 class FilesTask:
-    """See `cluster.core.files`. A node without large files does nothing here."""
+    """The background task that replicates, downloads and garbage-collects large files. It is idle on a node that has none."""
 
     def __init__(
         self,
@@ -36,17 +36,17 @@ class FilesTask:
 
     @property
     def busy(self) -> bool:
-        """See Part."""
+        """Whether the reconciler has work to do now."""
         return self.reconciler.busy
 
     @property
     def deadline_ms(self) -> float:
-        """See Part."""
+        """The earliest deadline of any component."""
         uploads_ms = self._uploads.deadline_ms if len(self._uploads) else math.inf
         return min(self.reconciler.deadline_ms, self.fetcher.deadline_ms, self.quorum.deadline_ms, uploads_ms)
 
     def tick(self, now_ms: float) -> None:
-        """See Part."""
+        """Run all components if any of them has work due."""
         if now_ms < self.deadline_ms and not self.busy:
             return
         self.reconciler.tick(now_ms)

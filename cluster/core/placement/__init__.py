@@ -1,12 +1,12 @@
-"""Changes where a shard's replicas are: by hand, or as the placement controller orders.
+"""Moves replicas and leaders between nodes, at the request of an operator or of the placement controller.
 
-| file | what it does |
+| Module | Purpose |
 |---|---|
-| `confchange.py` | configuration changes, moves and leadership transfers at a shard's leader |
-| `agent.py` | this node's part in automatic placement: it holds the parts below |
-| `reports.py` | tells the controller what this node leads and which nodes it does not hear |
+| `confchange.py` | configuration changes, moves and leadership transfers on a shard's leader |
+| `agent.py` | the background task for automatic placement, which owns the components below |
+| `reports.py` | reports led shards and unreachable nodes to the controller |
 | `controller.py` | runs the placement controller while this node leads the system shard |
-| `orders.py` | carries out the controller's orders |
-| `map_sync.py` | proposes changes of the shard map after a shard's configuration changed |
-| `load.py` | measures how busy and how large the shards are that this node leads |
+| `orders.py` | executes the controller's orders |
+| `map_sync.py` | updates the shard map after a shard's configuration has changed |
+| `load.py` | measures the size and load of the shards that this node leads |
 """

@@ -1,9 +1,9 @@
-"""This node's part in automatic placement.
+"""The per-node agent for automatic placement.
 
-Every node reports the shards that it leads, and carries out the controller's orders for them. The node that leads the system
-shard also runs the controller. What a node has to tell itself is passed on by a call, not sent.
+Every node reports the shards that it leads and executes the controller's orders for them. The leader of the system shard also
+runs the controller. Messages from a node to itself are direct calls.
 
-Reports and plans can be about thousands of shards. They are made in slices of time, and the node serves between them.
+Reports and plans can cover thousands of shards, so they are built in time slices, between which the node serves requests.
 """
 
 from __future__ import annotations
@@ -25,14 +25,17 @@ from cluster.shard.messages.placement import OrderItem, PlacementItem, ReportIte
 from cluster.shard.replica import ShardReplica
 
 INTERVAL_MS = 1_000.0
-"""Time between two reports, and between two decisions of the controller."""
+"""The interval between reports, and between planning rounds of the controller."""
 LOOK_AT_CLOCK_EVERY = 16
-"""Shards between two looks at the clock."""
+"""The number of shards processed between two checks of the time slice."""
 
 
 class PlacementAgent:
-    """leader: the node that leads a shard, as far as this node knows. rules: None if replicas are placed only by hand. Nothing
-    is reported or ordered then, and orders of other nodes are ignored.
+    """A background task that reports to the placement controller, executes its orders, and hosts it on the system shard's
+    leader.
+
+    leader: returns a shard's leader, as far as this node knows.
+    rules: the placement rules, or None for manual placement, in which case the agent sends nothing and ignores orders.
     """
 
     def __init__(
@@ -49,9 +52,9 @@ class PlacementAgent:
         self._clocks = context.clocks
         self._slice = context.slice
         self._due_ms = 0.0
-        self.deadline_ms = math.inf  # a round waits for the next turn, which heartbeats bring
+        self.deadline_ms = math.inf  # heartbeats trigger turns often enough, so no timer is needed
         self._round: Iterator[None] | None = None
-        """The report and the decision that are being made."""
+        """The reporting and planning round in progress."""
         self.automatic = rules is not None
         rules = rules or PlacementRules()
         self.map_sync = MapSync(streams, context.router)
@@ -61,19 +64,19 @@ class PlacementAgent:
         self.controller = ControllerRunner(context, rules, self._order, self.map_sync.plan_split)
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> bool:
-        """Called at the housekeeping of each shard that did something. Returns whether to call it again at the next one."""
+        """Update a shard that was active, during housekeeping. Returns whether the next pass must call this again."""
         if self.automatic:
             self.reporter.look_at(replica.id)
             self.load.look_at(replica)
         return self.map_sync.look_at(replica, now_ms)
 
     def ran(self, shard: ShardId, for_ms: float) -> None:
-        """Commands of a shard were applied."""
+        """Record the time spent applying a shard's commands."""
         if self.automatic:
             self.load.ran(shard, for_ms)
 
     def leader_changed(self, shard: ShardId) -> None:
-        """This node learned that a shard has another leader."""
+        """Handle a change of a shard's leader."""
         if self.automatic:
             self.load.forget(shard)
             self.reporter.look_at(shard)
@@ -83,11 +86,11 @@ class PlacementAgent:
 
     @property
     def busy(self) -> bool:
-        """See Part."""
+        """Whether a reporting and planning round is in progress."""
         return self._round is not None
 
     def tick(self, now_ms: float) -> None:
-        """Once per interval report, and decide if this node runs the controller. Take the next steps of its orders."""
+        """Report once per interval, plan if this node runs the controller, and advance the current orders."""
         if not self.automatic:
             return
         if now_ms >= self._due_ms and self._round is None:
@@ -104,7 +107,7 @@ class PlacementAgent:
         yield from self.controller.decide(now_ms)
 
     def _go_on(self, steps: Iterator[None]) -> None:
-        """Go on with the report and the decision for one slice of time."""
+        """Continue the reporting and planning round for one time slice."""
         expired = self._slice()
         for count, _ in enumerate(steps, 1):
             if count % LOOK_AT_CLOCK_EVERY == 0 and expired():
@@ -112,7 +115,7 @@ class PlacementAgent:
         self._round = None
 
     def on_item(self, node: NodeId, item: PlacementItem, now_ms: float) -> None:
-        """Take a report or orders. What does not fit is dropped, and will be sent again."""
+        """Handle a report or a list of orders. A message that does not apply is dropped, and its sender will repeat it."""
         if not self.automatic:
             return
         if isinstance(item, ReportItem):

@@ -1,8 +1,8 @@
-"""Configuration changes, moves and leadership transfers at a shard's leader, for operators and for the placement controller.
+"""Configuration changes, moves and leadership transfers on a shard's leader, for operators and the placement controller.
 
-Each call takes one step at once, or raises an error and changes nothing.
+Each call either performs one step immediately, or raises an error and changes nothing.
 
-Invariant: a change is a compare-and-set on the index of the newest configuration, so concurrent changes do not undo each other.
+Invariant: a change is a compare-and-set on the index of the latest configuration, so concurrent changes cannot undo each other.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_unconfirmed
 
 REPLACING_MS = 1_000.0
-"""A node reports its lost replicas with every heartbeat. After this time without a report, the replica counts as replaced."""
+"""A lost replica counts as replaced once its node, which reports it with every heartbeat, has not done so for this long."""
 
 BY_HAND_MS = 10_000.0
-"""The placement controller leaves a shard alone for this time after each step of an operator."""
+"""How long the placement controller leaves a shard alone after each manual step."""
 
 DONE_BY_HAND_MS = 2_000.0
-"""The same after a step that found the move done. The operator's command repeats it until the shard map is up to date."""
+"""The shorter period after a step that finds the move complete. The CLI repeats that step until the shard map is updated."""
 
 
 def status_of(replica: ShardReplica) -> ConfigurationStatus:
-    """The newest configuration that this replica knows. If it leads, also how far each member is behind."""
+    """Return the latest configuration that a replica knows. On a leader, it includes the lag of each member."""
     raft = replica.raft
     now, matches, last = raft.configuration, raft.progress, raft.last_index
     members = []
@@ -66,7 +66,7 @@ def status_of(replica: ShardReplica) -> ConfigurationStatus:
 
 
 class ConfigurationChanges:
-    """Configuration changes and leadership transfers of the shards that this node leads."""
+    """Performs configuration changes, replica moves and leadership transfers on the shards that this node leads."""
 
     def __init__(self, context: CoreContext) -> None:
         self._node = context.node
@@ -81,19 +81,19 @@ class ConfigurationChanges:
         self._replica_changed = context.replica_changed
         self._contain = context.contain
         self.has_files: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
-        """Whether a node has the large files of a shard. The pump sets it to `FileCatchUpTracker.has_all`."""
+        """Returns whether a node has a shard's large files. The node core sets it to `FileCatchUpTracker.has_all`."""
         self._replacing: dict[ShardId, dict[NodeId, float]] = {}
-        """By shard: when each node last reported that it lost its replica. After the loss of a store, that is thousands."""
+        """For each shard, when each node last reported a lost replica. A lost store can cause thousands of entries."""
         self._by_hand: dict[ShardId, float] = {}
-        """Until when the placement controller leaves each shard to an operator."""
+        """For each shard under manual control, when the placement controller may change it again."""
 
     def status(self, shard: ShardId) -> ConfigurationStatus | None:
-        """The newest configuration that this node's replica of a shard knows, committed or not; None if it has no replica."""
+        """Return the latest configuration of the local replica, committed or not, or None if there is no local replica."""
         replica = self._replicas.get(shard)
         return status_of(replica) if replica is not None else None
 
     def held(self, shard: ShardId, now_ms: float) -> str:
-        """Why the placement controller must not change a shard now; empty if it may."""
+        """Return the reason why the placement controller must not change a shard now, or an empty string."""
         if now_ms <= self._by_hand.get(shard, -math.inf):
             return "somebody changes it by hand"
         self._by_hand.pop(shard, None)
@@ -112,21 +112,24 @@ class ConfigurationChanges:
         places: Places,
         now_ms: float,
     ) -> None:
-        """Append a shard's next configuration at its leader, if entry `expected_index` made the newest one. `places` says where
-        new replicas run. The entry may still be rolled back if leadership is lost: see `status`.
+        """Append a new configuration on a shard's leader, provided that the latest one is at `expected_index`.
 
-        Raises NotLeader, StaleRoute, StaleConfiguration, ChangePending, LearnerBehind, Transferring or InvalidRequest; nothing
-        changed then.
+        `places` gives the nodes of new replicas. The entry can still be rolled back if leadership is lost: see `status`.
+
+        Raises NotLeader, StaleRoute, StaleConfiguration, ChangePending, LearnerBehind, Transferring or InvalidRequest, and then
+        changes nothing.
         """
         replica = self._leading(shard)
         self._by_hand[shard] = now_ms + BY_HAND_MS
         self._change(replica, expected_index, ChangeConfiguration(voters, learners, places), now_ms)
 
     def transfer(self, shard: ShardId, to: NodeId, now_ms: float) -> None:
-        """Begin to transfer the leadership of a shard to the voter at `to`. The transfer ends by itself after an election
-        timeout. It leaves nothing half done, so the placement controller may change the shard right after it.
+        """Start transferring a shard's leadership to the voter on `to`.
 
-        Raises NotLeader, StaleRoute, InvalidRequest, Unavailable if `to` is out of reach, or Transferring when a transfer to
+        The attempt is abandoned after an election timeout. It leaves no intermediate state, so the placement controller may
+        change the shard immediately afterwards.
+
+        Raises NotLeader, StaleRoute, InvalidRequest, Unavailable if `to` is unreachable, or Transferring if a transfer to
         another voter is in progress.
         """
         self._transfer(self._leading(shard), to, now_ms)
@@ -139,10 +142,11 @@ class ConfigurationChanges:
         now_ms: float,
         avoided: Collection[NodeId] = (),
     ) -> Step:
-        """Do the next step of moving a replica from `leaving` to `joining`, and say what it was. To be called at the leader
-        until it says DONE; any leader can go on from where the move stands. avoided: see `next_step`.
+        """Perform and return the next step of moving a replica from `leaving` to `joining`.
 
-        Raises NotLeader, StaleRoute or InvalidRequest; nothing changed then.
+        Call this on the leader until it returns DONE. Any leader can continue a move. For `avoided`, see `next_step`.
+
+        Raises NotLeader, StaleRoute or InvalidRequest, and then changes nothing.
         """
         self._by_hand[self._leading(shard).id] = now_ms + BY_HAND_MS
         step = self._move(shard, leaving, joining, now_ms, hands_over=True, avoided=avoided)
@@ -151,7 +155,7 @@ class ConfigurationChanges:
         return step
 
     def ordered_transfer(self, shard: ShardId, to: NodeId, lag_max: int, now_ms: float) -> None:
-        """Transfer leadership as the placement controller orders, but not to a voter that lacks more than `lag_max` entries."""
+        """Transfer leadership for the placement controller, unless the target lags by more than `lag_max` entries."""
         replica = self._leading(shard)
         status = status_of(replica)
         member = status.on(to)
@@ -162,10 +166,12 @@ class ConfigurationChanges:
     def ordered_move(
         self, shard: ShardId, leaving: NodeId | None, joining: NodeId | None, decided_for: LogIndex | None, now_ms: float
     ) -> Step:
-        """Take the next step of a move that the placement controller orders. It orders leadership transfers separately.
+        """Perform the next step of a move for the placement controller, which orders leadership transfers separately.
 
-        decided_for: the entry of the configuration that the order was made for; None if the order holds for any. For example, a
-        learner that was not needed then may be a voter now. Raises like `move_step`, and StaleConfiguration.
+        decided_for: the index of the configuration on which the order is based, or None if it is valid for any. For example, a
+        learner that was superfluous then may be a voter now.
+
+        Raises StaleConfiguration, or any error of `move_step`.
         """
         index = self._leading(shard).raft.configured_index
         if decided_for not in (None, index):
@@ -185,13 +191,13 @@ class ConfigurationChanges:
         replica = self._leading(shard)
         self._check_nodes({joining} if joining is not None else set())
         if joining is not None and self._is_replaced(shard, joining, now_ms):
-            # If a move used the replacement as its new replica, the lost replica would not be replaced.
+            # If a move took the replacement as its new replica, the lost replica would not be replaced.
             return Step(Action.WAIT, f"{joining} gets a replica in place of one that it lost")
         status = status_of(replica)
         step = next_step(status, leaving, joining, avoided)
         new = status.on(joining)
         if new is not None and new.replica in status.learners and not self._vouched(replica, new.node):
-            # A new leader may not have heard yet that the node lost a replica.
+            # A new leader may not know yet that the node has lost a replica.
             return Step(Action.WAIT, f"{joining} has not said yet that it lost no replica")
         if new is not None and new.replica in status.learners and not self.has_files(replica, new.node, now_ms):
             return Step(Action.WAIT, f"{joining} still fetches the files that documents name")
@@ -214,8 +220,10 @@ class ConfigurationChanges:
         return step
 
     def _waits_for_history(self, replica: ShardReplica, status: ConfigurationStatus, leaving: NodeId | None) -> bool:
-        """Whether a replica may not go yet. It is only removed by a leader that stays, so a history that this leader has, or
-        has handed to a new shard, is not lost. One that is away gives no history, so it is replaced at once.
+        """Return whether a replica's removal must wait for history to be transferred.
+
+        Only a leader that remains a member removes a replica, so history that the leader has, or has handed to a new shard, is
+        safe. An unreachable replica cannot supply history, so it is replaced immediately unless it is the only voter.
         """
         stored = replica.stored
         hands_over = stored.leaving is not None and stored.leaving.heir.shard != NO_HEIR and not replica.health.damaged
@@ -225,29 +233,33 @@ class ConfigurationChanges:
         return len(status.voters) == 1 or not away
 
     def _waits_for_split(self, replica: ShardReplica) -> bool:
-        """Whether a replica may not go yet, because it may still have to create its replica of a new shard. Until then one node
-        alone may have the documents that left. A split whose plan was lost in a recovery is not waited for: its report may
-        never come.
+        """Return whether a replica's removal must wait because its node may still have to create a replica of a split's child.
+
+        Until then, a single node may have the only copy of the documents that moved. A split whose plan was lost in a recovery
+        is not waited for, because its report may never arrive.
         """
         decided = self._metadata.current.shard_map
         planned = decided is not None and any(split.shard == replica.id for split in decided.splits)
         return planned and is_unconfirmed(replica)
 
     def _vouched(self, replica: ShardReplica, node: NodeId) -> bool:
-        """Whether a node has acknowledged this replica as leader. A node that lost its replica of the shard never does."""
+        """Return whether a node has acknowledged this replica as leader.
+
+        A node that lost its replica of the shard never does.
+        """
         return self._liveness.acked_sent_ms(node, replica.id, replica.raft.term) > -math.inf
 
     def replaces(self, shard: ShardId, node: NodeId, now_ms: float) -> None:
-        """A node reports that it lost its replica of a shard that is led here. It repeats this with every heartbeat."""
+        """Record that a node has lost its replica of a locally led shard. The node repeats this with every heartbeat."""
         self._replacing.setdefault(shard, {})[node] = now_ms
 
     def _is_replaced(self, shard: ShardId, node: NodeId, now_ms: float) -> bool:
-        """Whether a replica that a node lost is being replaced there."""
+        """Return whether a node's lost replica of a shard is being replaced."""
         told_ms = self._replacing.get(shard, {}).get(node, -math.inf)
         return now_ms - told_ms <= REPLACING_MS
 
     def take_step(self, replica: ShardReplica, status: ConfigurationStatus, step: Step, now_ms: float) -> None:
-        """Append the configuration of a step that was computed from `status`. Raises like `change`."""
+        """Append the configuration of a step that was computed from `status`. Raises the same errors as `change`."""
         self._change(replica, status.index, ChangeConfiguration(step.voters, step.learners, step.places), now_ms)
 
     def _leading(self, shard: ShardId) -> ShardReplica:
@@ -275,12 +287,12 @@ class ConfigurationChanges:
         successor = replica.members.replica_on(to)
         if successor is None:
             raise InvalidRequest(f"{to} holds no replica of shard {replica.id}")
-        if to != self._node and to not in self._connected:  # else the shard takes no writes until the attempt is given up
+        if to != self._node and to not in self._connected:  # the attempt would block writes until it timed out
             raise Unavailable(f"{to} is out of reach of {self._node}, which leads shard {replica.id}")
         self._handle(replica, Transfer(successor), now_ms)
 
     def _handle(self, replica: ShardReplica, event: Event, now_ms: float) -> None:
-        """Pass an event to the replica, and make the next turn step it. Even a refused event may have woken it."""
+        """Pass an event to the replica and schedule it for the next turn. Even a rejected event may have woken it."""
         self._turn.complete = len(self._turn.batch.operations)
         try:
             refusal = replica.handle(event, now_ms, self._turn).refusal

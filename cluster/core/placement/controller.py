@@ -1,12 +1,11 @@
-"""Runs the placement controller on the node that leads the system shard, and nowhere else.
+"""Runs the placement controller on the leader of the system shard.
 
-It collects the reports of leaders, lets the controller make a plan when there is news, and repeats the orders of the last plan
-to the nodes that lead the shards in question. A plan is made in slices of time, from what was known when it was begun. All of
-this belongs to one term of the system shard. In the next term the controller, on this node or another one, starts with nothing
-and asks every node for a complete report.
+It collects reports from shard leaders, replans when something has changed, and keeps resending the latest orders to the leaders
+of the affected shards. A plan is computed in time slices, from the state at its start. All state belongs to one term of the
+system shard. In a new term, the controller starts from scratch and requests a full report from every node.
 
-Whether a node is alive is decided by gossip, if the owner of the pump provides it. Without gossip, a node counts as dead when
-most of the reporting nodes do not hear it: a single observer may itself be cut off.
+Gossip determines whether a node is alive, if the driver provides it. Otherwise, a node counts as dead when a majority of the
+reporting nodes cannot reach it, because a single observer may itself be partitioned.
 """
 
 from __future__ import annotations
@@ -26,17 +25,22 @@ from cluster.shard.messages.placement import OrderedMove, OrderedTransfer, Order
 from cluster.shardmap.map import Shard
 
 LivenessSince = tuple[Liveness, float]
-"""Whether a node is alive, and since when, in ms."""
+"""A node's liveness state, and the time in milliseconds since which it has been in that state."""
 
 NO_NODE = NodeId("")
 
 SPLIT_AGAIN_MS = 5_000.0
-"""If the system shard has not planned a split after this time, it is asked again."""
+"""The retry interval for a split request that the system shard has not planned yet."""
 
 
 @dataclass(slots=True)
 class _Reporter:
-    """What a node reported: the version, the shards that it leads, and since when it does not hear which nodes."""
+    """The placement controller's record of one node's reports.
+
+    version: the version of the latest report.
+    led: the shards that the node leads.
+    unheard: the nodes that it cannot reach, each with the time since when.
+    """
 
     version: int = 0
     led: set[ShardId] = field(default_factory=set)
@@ -45,7 +49,10 @@ class _Reporter:
 
 @dataclass(slots=True)
 class _Told:
-    """The newest state of a shard, as its leader's node told it. report: the same for plans, once one has needed it."""
+    """The latest state of a shard, as its leader's node reported it to the placement controller.
+
+    report: the same state in the planner's format, converted on first use.
+    """
 
     node: NodeId
     state: ShardState
@@ -54,8 +61,10 @@ class _Told:
 
 
 class ControllerRunner:
-    """send: sends orders to a node, which may be this one. plan_split: asks the system shard to plan the split of a shard at a
-    key hash.
+    """Hosts the placement controller while this node leads the system shard: collects reports, plans and sends orders.
+
+    send: sends orders to a node, which may be this one.
+    plan_split: asks the system shard to plan a split of a shard at a key hash.
     """
 
     def __init__(
@@ -76,14 +85,14 @@ class ControllerRunner:
         self._plan_split = plan_split
         self._splits_asked_ms = float("-inf")
         self.gossip_liveness: Callable[[], Mapping[NodeId, LivenessSince]] | None = None
-        """Set by the owner of the pump if there is gossip."""
+        """Returns node liveness according to gossip. The driver sets it if gossip is in use."""
         self.full_nodes: Callable[[], Collection[NodeId]] = tuple
-        """The nodes whose disks have no room for commands. Set by the owner of the pump."""
+        """Returns the nodes whose disks are too full to accept commands. The driver sets it."""
         self.wall_ms = 0
         self.plan: Plan | None = None
-        """The last plan; None while this node does not lead the system shard."""
+        """The latest plan, or None while this node does not lead the system shard."""
         self.view: ClusterView | None = None
-        """The view of the cluster that the plan was made from."""
+        """The view of the cluster on which the plan is based."""
         self.move_times = MoveTimes()
         self._controller = Controller(rules)
         self._term = Term(0)
@@ -99,7 +108,7 @@ class ControllerRunner:
     # -- reports -----------------------------------------------------------------------------------------------------
 
     def on_report(self, node: NodeId, item: ReportItem, now_ms: float) -> None:
-        """Take a node's report. If it is based on a version that is not known here, ask for a complete one."""
+        """Process a node's report. If its base version is unknown, request a full report instead."""
         if not self._lead(now_ms):
             return
         known = self._reporters.setdefault(node, _Reporter())
@@ -114,14 +123,14 @@ class ControllerRunner:
         known.version = item.version
         unheard = {other: now_ms - for_ms for other, for_ms in item.unheard}
         if item.base == 0 or item.led or item.lost or unheard.keys() != known.unheard.keys():
-            self._news = True  # else nothing changed, and a decision costs time for every shard
+            self._news = True  # replan only after a change, because planning visits every shard
         known.unheard = unheard
         for shard in item.lost:
             known.led.discard(shard)
             self._forget(shard, node)
         for state in item.led:
             known.led.add(state.shard)
-            # Take shards that the map does not show yet: they were just split off, and this is not reported again later.
+            # Accept shards that are not in the map yet. They were just split off, and will not be reported again.
             if state.term >= self._terms.get(state.shard, 0) and state.shard <= SHARD_ID_MAX:
                 self._terms[state.shard] = state.term
                 self._shards[state.shard] = _Told(node, state, now_ms)
@@ -131,10 +140,10 @@ class ControllerRunner:
         if told is not None and told.node == node:
             del self._shards[shard]
 
-    # -- decisions ---------------------------------------------------------------------------------------------------
+    # -- planning ----------------------------------------------------------------------------------------------------
 
     def decide(self, now_ms: float) -> Iterator[None]:
-        """Make a new plan if there is news, and send its orders. Begun about once a second. Pauses after each shard."""
+        """Replan if anything has changed, and send the orders. Runs about once per second, and yields after each shard."""
         if not self._lead(now_ms):
             return
         nodes = self._nodes(now_ms)
@@ -155,7 +164,7 @@ class ControllerRunner:
                 self._plan_split(split.shard, split.at, now_ms)
 
     def _lead(self, now_ms: float) -> bool:
-        """Whether this node leads the system shard. In a new term, everything from the last one is dropped."""
+        """Return whether this node leads the system shard. A new term discards all state from the previous one."""
         replica = self._replicas.get(SYSTEM_SHARD)
         if replica is None or not replica.serves or not self._metadata.current.nodes:
             self.plan = self.view = None
@@ -175,7 +184,7 @@ class ControllerRunner:
         return True
 
     def _make_plan(self, nodes: Mapping[NodeId, NodeView], now_ms: float) -> Generator[None, None, tuple[ClusterView, Plan]]:
-        """What is reported meanwhile is for the next plan."""
+        """Compute a plan from the current reports. Reports that arrive in the meantime apply to the next plan."""
         shard_map, told = self._router.map, self._shards.copy()
         shards: dict[ShardId, ShardReport | None] = {}
         view = ClusterView(
@@ -231,7 +240,7 @@ class ControllerRunner:
         return views
 
     def _reported_liveness(self, node: NodeId, now_ms: float) -> LivenessSince:
-        """Whether a node is alive according to the reports: it is dead once most of the reporting nodes do not hear it."""
+        """Derive a node's liveness from the reports: it is dead once a majority of the reporting nodes cannot reach it."""
         own = self._node
         observers = [
             reporter
@@ -246,7 +255,7 @@ class ControllerRunner:
 
 
 def _report_on(shard: Shard, told: _Told | None) -> ShardReport | None:
-    """What a plan knows of a shard. Without its weight, if that was measured before the shard was last split."""
+    """Return a shard's report for the planner, omitting a weight that was measured before the shard's latest split."""
     if told is None:
         return None
     if told.report is None:
@@ -278,7 +287,7 @@ def _status(node: NodeId, state: ShardState) -> ConfigurationStatus:
 
 
 def _ordered(order: Order, view: ClusterView | None) -> OrderedMove | OrderedTransfer:
-    """The message for an order. view: the view of the cluster that the order was decided on."""
+    """Convert an order to its wire format. `view` is the view of the cluster on which the order is based."""
     if isinstance(order, Move):
         seen = view.shards.get(order.shard) if view is not None and order.joining is None else None
         index = seen.status.index if seen is not None else None

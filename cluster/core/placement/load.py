@@ -1,15 +1,14 @@
-"""Measures how large and how busy the shards are that this node leads. The placement controller splits those that are too large
-or too busy.
+"""Measures the size and load of the shards that this node leads, so that the placement controller can split them.
 
-Size: the records of a shard are counted again when enough commands ran since the last count to change it noticeably. The count
-stops as soon as it is above the limits of the placement rules. So an idle shard costs nothing, a small shard costs little, and
-only a part of a very large shard is read.
+Size: a shard's checkpoints are rescanned once enough commands have run to change its size noticeably. A scan stops as soon as
+it exceeds the split thresholds. An idle shard thus costs nothing, a small one costs little, and a very large one is only partly
+read.
 
-Load: the share of a core that a shard's commands take. A split can move this work to a leader on another node. Where to split a
-busy shard is estimated from samples of its commands: one log entry every few seconds, and only while the shard is busy.
+Load: the fraction of a CPU core that a shard's commands use. A split can move some of that work to a leader on another node.
+The split point is estimated by sampling one log entry every few seconds, and only while the shard is busy.
 
-Invariant: one shard is counted at a time, COUNT_BYTES every COUNT_EVERY_MS, and each shard for at most a third of the time.
-What is reported about a shard changes only when the shard changed a lot.
+Invariant: one shard is scanned at a time, at COUNT_BYTES per COUNT_EVERY_MS, and each for at most a third of the time. A
+shard's reported weight changes only after a significant change.
 """
 
 from __future__ import annotations
@@ -33,40 +32,43 @@ from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.split import find_split_point
 
 COUNT_BYTES = 128 * 1024
-"""Records read at a time. This takes a millisecond or two."""
+"""The bytes of checkpoints to read in one step, which takes a millisecond or two."""
 
 COUNT_EVERY_MS = 250.0
 
 COMMANDS_MIN = 64
 COMMANDS_SHARE = 1 / 8
-"""A shard is counted again after this many commands per document, and at least COMMANDS_MIN."""
+"""A shard is rescanned after this many commands per document, and after at least COMMANDS_MIN."""
 
 REST_MS = 60_000.0
-"""Shortest time between two counts of a shard. It is longer if the last count took more than half of this."""
+"""The minimum pause between two scans of a shard. The pause is also at least twice the duration of the previous scan."""
 
 WINDOW_MS = 5_000.0
 """Load is measured over windows of this length."""
 
 BUSY_SHARE = 1 / 4
-"""A shard is busy once its load is above this share of the load that is too much."""
+"""A shard is busy once its load exceeds this fraction of the split threshold."""
 
 CALM_SHARE = 0.8
-"""A busy shard stays busy until its load is below this share of the load that made it busy."""
+"""A busy shard stays busy until its load falls below this fraction of the busy threshold."""
 
 SAMPLED_MAX = 64
-"""Commands sampled from one entry, about."""
+"""The approximate maximum number of commands sampled from one entry."""
 
 ENTRY_BYTES = 1 << 20
 
 SMALLER_PART_MIN = 0.25
-"""A busy shard is not split if the smaller part would have less than this share of its load: that would not help."""
+"""A busy shard is not split if the smaller half would get less than this fraction of the load, because that would not help."""
 
 REPORTED_CHANGE = 1 / 8
-"""A change is reported if it is larger than this share of the limit in the placement rules."""
+"""A change is reported if it exceeds this fraction of the split threshold."""
 
 
 class LoadMeter:
-    """Measures the shards of one node. changed: called when a shard has something new to report."""
+    """Measures the size and CPU load of the shards that this node leads.
+
+    changed: called when a shard's reported weight changes.
+    """
 
     def __init__(self, router: Router, rules: PlacementRules, changed: Callable[[ShardId], None]) -> None:
         self._router = router
@@ -74,23 +76,23 @@ class LoadMeter:
         self._changed = changed
         self._sizes = SizeCounter(rules)
         self._ran_ms: dict[ShardId, float] = {}
-        """How long each shard's commands ran in the present window."""
+        """The time that each shard has spent in apply during the current window."""
         self._busy: dict[ShardId, _Busy] = {}
         self._intervals: dict[ShardId, tuple[int, int]] = {}
-        """The key hashes that each measured shard owns. After a split, the shard is measured anew."""
+        """The hash range of each measured shard. A split changes it and restarts the measurement."""
         self._reported: dict[ShardId, Weight] = {}
         self._window_began_ms = 0.0
 
     def weight(self, shard: ShardId) -> Weight | None:
-        """What to report about a shard; None if it is neither large nor busy."""
+        """Return the size and load to report for a shard, or None if it is neither large nor busy."""
         return self._reported.get(shard)
 
     def ran(self, shard: ShardId, for_ms: float) -> None:
-        """Commands of a shard were applied."""
+        """Record the time spent applying a shard's commands."""
         self._ran_ms[shard] = self._ran_ms.get(shard, 0.0) + for_ms
 
     def look_at(self, replica: ShardReplica) -> None:
-        """Start, go on, or stop measuring a shard. Called at the housekeeping of each shard that did something."""
+        """Start, continue or stop measuring a shard. Housekeeping calls this for each shard that was active."""
         owned = self._router.map.get(replica.id)
         interval = (owned.start, owned.end) if owned is not None and replica.serves else (0, 0)
         if self._intervals.get(replica.id, interval) != interval or interval == (0, 0):
@@ -100,7 +102,7 @@ class LoadMeter:
             self._sizes.look_at(replica)
 
     def forget(self, shard: ShardId) -> None:
-        """The shard has another leader, or was split: drop what was measured."""
+        """Discard a shard's measurements after a leader change or a split."""
         self._sizes.forget(shard)
         self._busy.pop(shard, None)
         self._intervals.pop(shard, None)
@@ -108,7 +110,7 @@ class LoadMeter:
             self._changed(shard)
 
     def tick(self, replicas: dict[ShardId, ShardReplica], now_ms: float) -> None:
-        """Count the next records, and measure load at the end of each window. Called every turn."""
+        """Continue the size scan, and compute the load at the end of each window."""
         counted = self._sizes.tick(now_ms)
         if counted is not None and counted[0] in self._intervals:
             shard, estimate = counted
@@ -126,7 +128,7 @@ class LoadMeter:
     # -- load --------------------------------------------------------------------------------------------------------
 
     def _measure_load(self, replicas: dict[ShardId, ShardReplica], ran: dict[ShardId, float], now_ms: float) -> None:
-        """ran: how long each shard's commands ran in the window that ends now."""
+        """Update the busy shards from `ran`, the apply time of each shard in the window that is ending."""
         window_ms = now_ms - self._window_began_ms
         busy_from = BUSY_SHARE * self._rules.split_load
         for shard in list(self._busy):
@@ -148,7 +150,7 @@ class LoadMeter:
 
     def _report_load(self, shard: ShardId, busy: _Busy, now_ms: float) -> None:
         start, end = self._intervals[shard]
-        load = min(busy.ran_ms / (now_ms - busy.since_ms), 2 * busy.lowest)  # a short peak must not count for minutes
+        load = min(busy.ran_ms / (now_ms - busy.since_ms), 2 * busy.lowest)  # a short spike must not dominate minutes of load
         at = 0
         hottest = ""
         if busy.sampled and end - start > 1:
@@ -160,7 +162,7 @@ class LoadMeter:
     # -- reports -----------------------------------------------------------------------------------------------------
 
     def _before(self, shard: ShardId) -> Weight:
-        """What was last reported about a measured shard."""
+        """Return the weight that was last reported for a measured shard."""
         return self._reported.get(shard) or Weight(self._intervals[shard][1])
 
     def _report(self, shard: ShardId, weight: Weight) -> None:
@@ -183,10 +185,11 @@ class LoadMeter:
 
 @dataclass(slots=True)
 class _Busy:
-    """What was measured of a busy shard.
+    """The load measurements of a shard whose CPU usage is high enough to consider a split.
 
-    ran_ms: how long its commands ran since `since_ms`. lowest: the smallest share of a core that they took in any window.
-    sampled: number of sampled commands per document.
+    ran_ms: the time spent in apply since `since_ms`.
+    lowest: the lowest fraction of a core that the shard used in any window.
+    sampled: the number of sampled commands per document.
     """
 
     since_ms: float
@@ -196,8 +199,8 @@ class _Busy:
 
 
 def _sample(replica: ShardReplica, sampled: Counter[tuple[str, str]]) -> None:
-    """Count the documents of some commands in the entry that was applied last."""
-    with contextlib.suppress(ClusterError, KeyError):  # the entry was compacted away, or has no commands
+    """Sample commands from the last applied entry, and count them by document."""
+    with contextlib.suppress(ClusterError, KeyError):  # the entry was compacted, or has no commands
         for run in replica.raft.entries(replica.applied, replica.applied, ENTRY_BYTES):
             for payload in run.payloads[:1]:
                 commands = decode_entry(payload).commands if payload else []
@@ -206,7 +209,10 @@ def _sample(replica: ShardReplica, sampled: Counter[tuple[str, str]]) -> None:
 
 
 class SizeCounter:
-    """Counts the documents and bytes of the shards of one node, one shard after the other. Each stays queued meanwhile."""
+    """Incrementally scans the shards that this node leads, one at a time, to count their documents and bytes.
+
+    A shard stays in the queue until its scan completes.
+    """
 
     def __init__(self, rules: PlacementRules) -> None:
         self._rules = rules
@@ -216,7 +222,7 @@ class SizeCounter:
         self._due_ms = 0.0
 
     def look_at(self, replica: ShardReplica) -> None:
-        """Queue a shard if enough commands ran since it was last counted. It may be idle when its rest ends."""
+        """Queue a shard if enough commands have run since its last scan. It is queued now because it may be idle later."""
         last = self._last.get(replica.id)
         if last is None:
             last = self._last[replica.id] = _Count()
@@ -225,14 +231,14 @@ class SizeCounter:
             self._waiting[replica.id] = replica
 
     def forget(self, shard: ShardId) -> None:
-        """The shard has another leader, or was split: its counts are void."""
+        """Discard a shard's counts after a leader change or a split."""
         self._last.pop(shard, None)
         self._waiting.pop(shard, None)
         if self._running is not None and self._running.replica.id == shard:
             self._running = None
 
     def tick(self, now_ms: float) -> tuple[ShardId, SizeEstimate] | None:
-        """Count the next records, if it is time. Returns the result when a shard's count is finished."""
+        """Scan the next checkpoints if a step is due. Returns the result when a shard's scan completes."""
         if now_ms < self._due_ms or not self._waiting:
             return None
         self._due_ms = now_ms + COUNT_EVERY_MS
@@ -244,11 +250,11 @@ class SizeCounter:
         replica = self._running.replica
         estimate = self._running.estimate
         records = []
-        with contextlib.suppress(ClusterError):  # whatever needs an unreadable record will report it
+        with contextlib.suppress(ClusterError):  # a corrupt checkpoint is reported when it is actually needed
             records = replica.stored.read(replica.cache.generation, estimate.after, COUNT_BYTES)
         estimate.take(records)
         enough = estimate.bytes > self._rules.split_bytes or estimate.documents > self._rules.split_documents
-        if not estimate.complete and not (enough and estimate.documents > 1):  # one document has no middle
+        if not estimate.complete and not (enough and estimate.documents > 1):  # a single document cannot be split
             return None
         rest_ms = max(REST_MS, 2 * (now_ms - self._running.began_ms))
         self._last[replica.id] = _Count(replica.commands_run, estimate.documents, now_ms + rest_ms)
@@ -259,7 +265,11 @@ class SizeCounter:
 
 @dataclass(slots=True)
 class _Count:
-    """A shard's last count. commands: how many had run by then. The shard is not counted again before `rest_ends_ms`."""
+    """The result of a shard's latest size scan.
+
+    commands: the number of commands that had run by then.
+    rest_ends_ms: the earliest time for the next scan.
+    """
 
     commands: int = 0
     documents: int = 0
@@ -268,6 +278,8 @@ class _Count:
 
 @dataclass(slots=True)
 class _RunningCount:
+    """A size scan of one shard that is in progress."""
+
     replica: ShardReplica
     began_ms: float
     estimate: SizeEstimate = field(default_factory=SizeEstimate)

@@ -1,10 +1,10 @@
-"""Keeps the shard map up to date: the leader of each shard tells the system shard where the replicas are.
+"""Keeps the shard map up to date: each shard's leader reports the location of its replicas to the system shard.
 
-The shard's own committed configuration is the truth, and the map is a copy of it. So no move needs to be remembered. Whenever a
-shard did something, its leader's node compares the two, and proposes a change until the map agrees. The map takes only newer
-configurations, by the index of their entry, so late and repeated proposals change nothing.
+The shard's committed configuration is the source of truth and the map is a cache of it, so moves need not be tracked. Whenever
+a shard has been active, its leader's node compares the two, and proposes an update until they match. The map accepts only a
+configuration with a higher log index, so late and duplicate proposals have no effect.
 
-Invariant: only committed configurations that are not joint are proposed.
+Invariant: only committed, non-joint configurations are proposed.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Placement, Split
 
 
 class MapSync:
-    """Compares the shards that this node leads with the shard map. streams: carry proposals to the system shard."""
+    """Proposes shard map updates to the system shard when a locally led shard's configuration has changed.
+
+    streams: carries the proposals.
+    """
 
     def __init__(self, streams: Streams, router: Router) -> None:
         self._streams = streams
@@ -31,7 +34,7 @@ class MapSync:
         self._proposed = 0
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> bool:
-        """Propose a shard's placements if the map is outdated. Returns whether it is. Called at housekeeping."""
+        """Propose a shard's placement if the map is stale, and return whether it is. Called during housekeeping."""
         if not replica.leads:
             return False
         index = replica.raft.committed_configured_index
@@ -41,12 +44,12 @@ class MapSync:
         committed = replica.raft.committed_configuration
         placements = placements_of(committed)
         if committed.outgoing or placements == known.replicas:
-            return False  # only a learner changed, or the configuration after a joint one follows
+            return False  # only a learner changed, or the final configuration is still to come
         self._propose(PLACE_CHANNEL, {"shard": replica.id, "configured": index, "replicas": placements}, now_ms)
         return True
 
     def report_split(self, split: Split, child: ShardReplica, now_ms: float) -> None:
-        """Report that a split is done. The node that leads the new shard calls this."""
+        """Report a completed split. Called on the node that leads the new shard."""
         payload = {
             "shard": split.shard,
             "at": split.at,
@@ -62,7 +65,7 @@ class MapSync:
 
     def _propose(self, channel: str, payload: dict[str, object], now_ms: float) -> None:
         if not self._stream:
-            self._stream = self._streams.open(lambda *_: None)  # the map shows what came of it
+            self._stream = self._streams.open(lambda *_: None)  # responses are ignored: the map shows the outcome
         self._proposed += 1
         encoded = msgspec.json.encode(payload)
         proposal = Operation(self._proposed, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), channel, encoded)

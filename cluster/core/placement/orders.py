@@ -1,10 +1,10 @@
-"""Carries out the orders of the placement controller for the shards that this node leads.
+"""Executes the placement controller's orders for the shards that this node leads.
 
-An order describes a move or transfer that should be in progress. This node takes one step after the other until the order is
-done, until the next list does not contain it, or until the controller has sent no list for a while. A new controller decides
-from what the shards report, not from earlier orders.
+An order describes a move or leadership transfer that should be in progress. This node advances it step by step until it
+completes, is missing from the next list, or expires because the controller has stopped sending lists. A new controller plans
+from the shards' reports, not from earlier orders.
 
-Invariant: orders from an older term of the system shard than the newest known one are ignored.
+Invariant: orders from a term of the system shard below the highest known term are ignored.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ ORDERS_LAST_MS = 5_000.0
 """A list of orders expires unless the controller repeats it within this time."""
 
 STEP_MS = 100.0
-"""Time between two steps of a move."""
+"""The interval between two steps of a move."""
 
 NEVER = float("inf")
 
 
 class OrderExecutor:
-    """Takes the steps of ordered moves and transfers through `changes`, like an operator would."""
+    """Executes the placement controller's moves and leadership transfers, using the same operations as an operator."""
 
     def __init__(self, changes: ConfigurationChanges, reporter: PlacementReporter, rules: PlacementRules) -> None:
         self._changes = changes
@@ -42,7 +42,7 @@ class OrderExecutor:
         self.due_ms = NEVER
 
     def on_orders(self, item: OrderItem, now_ms: float) -> bool:
-        """Replace the list of orders. False if it is from a controller that has been replaced by a newer one."""
+        """Replace the current list of orders. Returns False if the list is from a superseded controller."""
         if item.term < self.term:
             return False
         self.term = item.term
@@ -70,7 +70,7 @@ class OrderExecutor:
         self.due_ms = now_ms + STEP_MS if self.moves else NEVER
 
     def _transfer(self, order: OrderedTransfer, now_ms: float) -> None:
-        with contextlib.suppress(ClusterError):  # the shard is not led here any more, or the next list asks again
+        with contextlib.suppress(ClusterError):  # leadership has moved, or the next list will retry
             self._changes.ordered_transfer(order.shard, order.to, self._rules.catch_up_entries, now_ms)
         self._reporter.watch(order.shard)
 
@@ -78,7 +78,7 @@ class OrderExecutor:
         try:
             step = self._changes.ordered_move(shard, order.leaving or None, order.joining or None, order.index, now_ms)
         except ClusterError:
-            del self.moves[shard]  # the controller decides again from the next report
+            del self.moves[shard]  # the controller replans after the next report
         else:
             if step.action is Action.DONE:
                 del self.moves[shard]

@@ -1,11 +1,11 @@
-"""Reports to the placement controller which shards this node leads, and which nodes it does not hear.
+"""Reports the shards that this node leads, and the nodes that it cannot reach, to the placement controller.
 
-A shard is checked when its leader or configuration may have changed. Only shards in the middle of a change (a learner catches
-up, a joint configuration is left) are checked before every report. A report on thousands of shards is made in slices of time.
-Reports have versions. Each one contains everything that changed since the version that the controller confirmed last, and is
-repeated until it is confirmed.
+A shard is checked when its leader or configuration may have changed. Only shards in the middle of a change, such as a learner
+catching up or a joint configuration, are checked before every report. A large report is built in time slices. Reports are
+versioned: each contains all changes since the last version that the controller confirmed, and is resent until it is confirmed.
 
-Invariant: a controller that confirmed a version knows all of it. One that confirmed none gets a complete report.
+Invariant: a controller that has confirmed a version has its full state. A controller that has confirmed none gets a full
+report.
 """
 
 from __future__ import annotations
@@ -19,17 +19,20 @@ from cluster.placement.move import CATCH_UP_ENTRIES
 from cluster.shard.messages.placement import ReportItem, ShardState, Weight
 
 IDLE_REPORT_MS = 10_000.0
-"""A node without news reports that after this time. If the controller missed an earlier report, it then asks for all."""
+"""The interval between reports when nothing changes. A controller that missed an earlier report then requests a full one."""
 
 RESEND_MS = 2_000.0
-"""A report that was not confirmed is sent again after this time."""
+"""The timeout after which an unconfirmed report is resent."""
 
 NOTHING_SENT = (0, float("-inf"))
 
 
 class PlacementReporter:
-    """leader: the node that leads a shard, as far as this node knows. send: sends a report to the controller's node, which may
-    be this one. weigh: what to report about the size and load of a shard.
+    """Sends incremental reports on this node's led shards and unreachable peers to the placement controller.
+
+    leader: returns a shard's leader, as far as this node knows.
+    send: sends a report to the controller's node, which may be this one.
+    weigh: returns the size and load to report for a shard.
     """
 
     def __init__(
@@ -49,31 +52,31 @@ class PlacementReporter:
         self._weigh = weigh
         self._dirty: dict[ShardId, None] = {}
         self._watching: dict[ShardId, None] = {}
-        """Shards that are led here and in the middle of a change."""
+        """The locally led shards that are in the middle of a change."""
         self._known: dict[ShardId, int] = {}
-        """For each shard that is led here, a digest of its state when it was last checked."""
+        """For each locally led shard, a digest of its state at the last check."""
         self._pending: dict[ShardId, int] = {}
-        """Shards whose newest state the controller may not know, with the version that has this state."""
+        """Shards whose latest state the controller may not have, each with the report version that introduced that state."""
         self._unheard: dict[NodeId, float] = {}
-        """The nodes that this node does not hear, and since when."""
+        """The nodes that this node cannot reach, each with the time since when."""
         self._reported_unheard: frozenset[NodeId] = frozenset()
         self._controller: NodeId | None = None
         self._version = 1
         self._confirmed = 0
-        """The newest version that the controller confirmed; 0 if it needs a complete report."""
+        """The latest version that the controller confirmed, or 0 if it needs a full report."""
         self._sent = NOTHING_SENT
         """The version of the last report, and when it was sent."""
 
     def look_at(self, shard: ShardId) -> None:
-        """Check a shard before the next report: its leader, configuration or weight may have changed."""
+        """Mark a shard to be checked before the next report, because its leader, configuration or weight may have changed."""
         self._dirty[shard] = None
 
     def watch(self, shard: ShardId) -> None:
-        """A shard is about to change: check it before every report until the change is done."""
+        """Check a shard before every report until its upcoming change is complete."""
         self._watching[shard] = None
 
     def on_confirmed(self, controller: NodeId, version: int) -> None:
-        """The controller confirms a version, or asks for a complete report with version 0."""
+        """Handle the controller's confirmation of a version. Version 0 requests a full report."""
         if controller != self._controller:
             return
         self._confirmed = version if version <= self._version else 0
@@ -83,7 +86,7 @@ class PlacementReporter:
             self._sent = NOTHING_SENT
 
     def report(self, now_ms: float) -> Iterator[None]:
-        """Send a report if there is news, or if one is due. Begun about once a second. Pauses after each shard."""
+        """Send a report if something has changed or one is due. Runs about once per second, and yields after each shard."""
         yield from self._find_unheard(now_ms)
         unchecked = {**self._dirty, **self._watching}
         self._dirty = {}
@@ -104,8 +107,8 @@ class PlacementReporter:
         if news or unconfirmed or now_ms - sent_ms >= IDLE_REPORT_MS:
             base = self._confirmed
             led, lost = [], []
-            # A report has the state of this moment. If a passing state were reported without a check, its end would not be
-            # news, and the controller would keep it.
+            # Recheck each shard as it is reported. If a transient state were sent without updating its digest, the end of that
+            # state would not count as a change, and the controller would keep it.
             for shard in list(self._pending if base else self._known):
                 state = self._check(shard, now_ms)
                 if state is not None:
@@ -123,7 +126,7 @@ class PlacementReporter:
             if not self._liveness.acknowledges(node):
                 self._unheard.setdefault(node, now_ms)
             elif self._unheard.pop(node, None) is not None:
-                # Its replicas catch up now. That changes a shard's state without any event at this node.
+                # The node's replicas will now catch up, which changes their shards' state without any local event.
                 for shard in list(self._known):
                     replica = self._replicas.get(shard)
                     if replica is not None and replica.members.replica_on(node) is not None:
@@ -133,7 +136,7 @@ class PlacementReporter:
             del self._unheard[node]
 
     def _check(self, shard: ShardId, now_ms: float) -> ShardState | None:
-        """Look for news of a shard. Returns its state; None if it is not led here."""
+        """Check a shard for changes. Returns its state, or None if this node does not lead it."""
         replica = self._replicas.get(shard)
         if replica is None or not replica.serves:
             self._watching.pop(shard, None)

@@ -1,10 +1,10 @@
-"""Transfers a shard's state, and then its history, to a replica that lacks them.
+"""Transfers a snapshot of a shard, and then its history, to a replica that needs them.
 
-| file | what it does |
+| Module | Purpose |
 |---|---|
-| `transfers.py` | the protocol, and all transfers of one node |
+| `transfers.py` | the protocol, and the entry point for all transfers of a node |
 | `sender.py` | sends snapshots and history |
-| `receiver.py` | receives a snapshot, resumes one that was interrupted, and switches to it |
-| `history.py` | asks for the history that a snapshot does not bring |
-| `rate_limit.py` | limits bytes per second, and adapts timeouts to answer times |
+| `receiver.py` | receives, resumes and installs snapshots |
+| `history.py` | fetches the history that a snapshot does not include |
+| `rate_limit.py` | a token bucket and an adaptive retransmission timeout |
 """

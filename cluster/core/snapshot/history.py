@@ -1,12 +1,12 @@
-"""Fetches the history that a snapshot does not contain.
+"""Fetches the document history that a snapshot does not include.
 
-A replica can serve before it has the history. `StoredShard.lacking` stores durably which entries' history is missing. The
-replica asks one peer after the other, the leader first, until a peer that has all of it has sent it. Any peer will do, because
-history is the same on every replica.
+A replica can serve before it has the history. `StoredShard.lacking` durably records the range of entries whose history is
+missing. The replica asks its peers in turn, starting with the leader, until one has sent all of it. Any peer will do, because
+history is identical on all replicas.
 
-Invariant: at most one request per shard and PULLS_MAX per node are open. If no peer can answer, the replica asks all of them
-again after a pause. The pause doubles each time, up to PAUSE_MAX_MS, and begins anew when a peer connects. The replica gives up
-only what is older than history is kept: then the others have deleted it.
+Invariant: at most one request per shard and PULLS_MAX per node are outstanding. If no peer can supply the history, the replica
+retries with exponential backoff up to PAUSE_MAX_MS, which resets when a peer connects. It gives up only on history that is
+older than the retention period, because its peers have deleted that too.
 """
 
 from __future__ import annotations
@@ -27,15 +27,17 @@ _NEVER = float("inf")
 PULLS_MAX = 2
 PAUSE_MAX_MS = 60_000.0
 IN_VAIN_PATIENCES = 32
-"""When the pause has grown to this multiple of `patience_ms`, moves and splits stop waiting for the history."""
+"""Once the backoff reaches this multiple of `patience_ms`, moves and splits stop waiting for the history."""
 
 
 @dataclass(slots=True)
 class _Search:
-    """The search for one shard's history. In each round, every peer is asked once.
+    """The state of one replica's search for its missing history. Each round asks every peer once.
 
-    peer: the peer that was asked; None between two requests. refused: peers that could not answer in this round.
-    pause_ms: the length of the next pause between rounds. due_ms: when it may ask next; infinite while it has asked.
+    peer: the peer with the outstanding request, or None.
+    refused: the peers that could not supply the history in this round.
+    pause_ms: the backoff before the next round.
+    due_ms: when the next request may be sent, or infinity while one is outstanding.
     """
 
     replica: ShardReplica
@@ -47,8 +49,10 @@ class _Search:
 
 
 class HistoryPuller:
-    """Fetches missing history for the replicas of one node. patience_ms: about an election timeout. keep_ms: how old history
-    gets at least, where it is kept longest.
+    """Fetches missing document history from peers for all replicas of one node.
+
+    patience_ms: the base timeout, about one election timeout.
+    keep_ms: returns the longest history retention period of any space.
     """
 
     def __init__(self, patience_ms: float, keep_ms: Callable[[], float] = lambda: math.inf) -> None:
@@ -56,20 +60,21 @@ class HistoryPuller:
         self._keep_ms = keep_ms
         self._searches: dict[ShardId, _Search] = {}
         self._asking: dict[ShardId, _Search] = {}
-        """Those with an open request."""
+        """The searches with an outstanding request."""
         self._due: list[tuple[float, ShardId]] = []
-        """A heap: when each of the others may ask next. After a node lost its store, there are thousands. Entries with another
-        time than that of the search are outdated.
+        """A heap of the times at which the other searches may send their next request. A lost store can cause thousands.
+
+        An entry is stale if its time differs from the search's `due_ms`.
         """
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work."""
         due_ms = min([search.patience.ends_ms for search in self._asking.values()]) if self._asking else _NEVER
         return min(due_ms, self._due[0][0]) if self._due and len(self._asking) < PULLS_MAX else due_ms
 
     def look_after(self, replica: ShardReplica, now_ms: float) -> None:
-        """Start to fetch a replica's history if some is missing. Called at housekeeping and after a snapshot."""
+        """Start fetching a replica's history if any is missing. Called during housekeeping and after a snapshot."""
         if replica.stored.lacking is not None and replica.id not in self._searches:
             patience = AdaptiveTimeout(self._patience_ms, self._patience_ms * 4)
             self._searches[replica.id] = search = _Search(replica, patience, self._patience_ms)
@@ -77,7 +82,7 @@ class HistoryPuller:
             self._plan(search, now_ms)
 
     def _hope(self, search: _Search) -> None:
-        """The history is on its way, so the pauses begin anew."""
+        """Reset the backoff, because the history is likely to become available."""
         search.pause_ms = self._patience_ms
         search.replica.stored.asked_in_vain = False
 
@@ -86,7 +91,7 @@ class HistoryPuller:
         heapq.heappush(self._due, (due_ms, search.replica.id))
 
     def node_connected(self, node: NodeId, now_ms: float) -> None:
-        """A node is back. It may have the only copy, so it is asked before a move may take its replica."""
+        """Retry when a member reconnects. It may have the only copy, so it must be asked before a move removes its replica."""
         for search in self._searches.values():
             if search.replica.members.replica_on(node) is not None:
                 self._hope(search)
@@ -94,13 +99,13 @@ class HistoryPuller:
                     self._plan(search, now_ms)
 
     def node_lost(self, node: NodeId, now_ms: float) -> None:
-        """The connection to a node is lost: its replicas will not answer."""
+        """Fail the requests that are outstanding to a disconnected node."""
         for search in list(self._asking.values()):
             if search.peer is not None and search.replica.members.node_of(search.peer) == node:
                 self._refused(search, now_ms)
 
     def forget(self, shard: ShardId) -> None:
-        """This node's replica of the shard was stopped."""
+        """Cancel the search of a local replica that was stopped."""
         self._searches.pop(shard, None)
         self._asking.pop(shard, None)
 
@@ -117,13 +122,13 @@ class HistoryPuller:
                 continue
             due.due_ms = _NEVER
             if due.replica.stored.lacking is None:
-                del self._searches[shard]  # the old shard's replica on this node had it (see `splits.py`)
+                del self._searches[shard]  # the local replica of the parent shard supplied it (see `splits.py`)
             else:
                 with work_for(due.replica):
                     self._ask_next_peer(due, now_ms, turn)
 
     def on_chunk(self, replica: ShardReplica, chunk: HistoryChunk, now_ms: float, turn: ReadyBuilder) -> None:
-        """Store a peer's answer, and ask for the next part."""
+        """Store a chunk of history from a peer, and request the next one."""
         search = self._searches.get(replica.id)
         lacking = replica.stored.lacking
         if search is None or lacking is None or search.peer != chunk.sender or lacking.after != chunk.after:
@@ -133,10 +138,10 @@ class HistoryPuller:
             if not chunk.refused:
                 return
         if chunk.last and chunk.last != lacking.last:
-            self._pull(search, now_ms, turn)  # a snapshot was installed since this was asked for: more is lacking now
+            self._pull(search, now_ms, turn)  # a snapshot was installed since the request, so more is missing now
             return
-        # A peer that has applied a split lacks the history of documents that left, and the next peer would go on behind them.
-        # If some is lacking here when the split is applied, the new shard fetches it (`cluster.shard.split`).
+        # A peer that has applied a split no longer has the history of the documents that moved, and the next peer would resume
+        # after them. If any is still missing here when the split is applied, the new shard fetches it (`cluster.shard.split`).
         behind_split = 0 < chunk.end < replica.cache.interval[1]
         if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > lacking.after):
             self._refused(search, now_ms)
@@ -153,14 +158,14 @@ class HistoryPuller:
             return
         del self._asking[replica.id]
         if replica.stored.ahead_of_log:
-            search.peer = None  # its answer may come twice
+            search.peer = None  # ignore a duplicate of this response
             self._plan(search, now_ms + self._patience_ms)
         else:
             replica.stored.history_complete(turn)
             del self._searches[replica.id]
 
     def _ask_next_peer(self, search: _Search, now_ms: float, turn: ReadyBuilder) -> None:
-        """Ask the leader first, then the other peers in order. After the last one, begin a pause."""
+        """Ask the leader first, then the other peers in order. After the last one, back off."""
         replica = search.replica
         others = [member for member, node in replica.raft.configuration.places if node != replica.node]
         others.sort(key=lambda peer: peer != replica.raft.leader)

@@ -1,8 +1,8 @@
-"""A token bucket that limits bytes per second, and a timeout that adapts to how long answers take.
+"""A token bucket that limits bytes per second, and a retransmission timeout that adapts to the round-trip time.
 
-Neither reads a clock: every method gets the time, in monotonic milliseconds.
+Neither reads a clock: callers pass the time in monotonic milliseconds.
 
-Invariant: in any period, a bucket lets through at most what its rate allows for the period, plus one burst and one frame.
+Invariant: in any period, a bucket admits at most its rate times that period, plus one burst and one frame.
 """
 
 from __future__ import annotations
@@ -11,10 +11,13 @@ DOUBLINGS_MAX = 16
 
 
 class TokenBucket:
-    """A frame may leave while the balance is positive. Its size is charged afterwards and may make the balance negative. So a
-    frame that is larger than the burst is not stuck; the next one waits longer.
+    """A token bucket that limits the bytes sent per second.
 
-    bytes_per_second: the rate. burst_bytes: the highest balance, which is reached while nothing is sent. Both are above zero.
+    A frame may be sent whenever the balance is positive. Its size is charged afterwards and may make the balance negative, so a
+    frame that is larger than the burst is not blocked, but delays the next one.
+
+    bytes_per_second: the refill rate, which must be positive.
+    burst_bytes: the maximum balance, which must be positive.
     """
 
     __slots__ = ("_balance", "_burst", "_per_ms", "_since_ms", "charged")
@@ -27,15 +30,15 @@ class TokenBucket:
         self._balance = float(burst_bytes)
         self._since_ms = now_ms
         self.charged = 0
-        """All bytes that were ever charged."""
+        """The total number of bytes charged."""
 
     def ready_at_ms(self, now_ms: float) -> float:
-        """When the next frame may leave; `now_ms` if it may leave now."""
+        """Return when the next frame may be sent, which is `now_ms` if it need not wait."""
         self._earn(now_ms)
         return now_ms if self._balance > 0 else now_ms + (1 - self._balance) / self._per_ms
 
     def charge(self, size: int, now_ms: float) -> None:
-        """A frame of `size` bytes leaves now."""
+        """Charge for a frame of `size` bytes that is being sent."""
         self._earn(now_ms)
         self._balance -= size
         self.charged += size
@@ -47,11 +50,10 @@ class TokenBucket:
 
 
 class AdaptiveTimeout:
-    """How long to wait for an answer before the request is repeated: three times the smoothed answer time, at least `least_ms`.
-    It doubles with every repeat, up to `most_ms`.
+    """A retransmission timeout that adapts to the observed round-trip time.
 
-    Only answers to requests that were not repeated are measured (Karn 1987). Otherwise it is unknown which request was
-    answered.
+    The timeout is three times the smoothed round-trip time, and at least `least_ms`. It doubles with each retry, up to
+    `most_ms`. Retried requests are not measured, because it is unknown which attempt was answered (Karn's algorithm).
     """
 
     __slots__ = ("_asked_ms", "_least_ms", "_most_ms", "_smoothed_ms", "repeats")
@@ -65,18 +67,18 @@ class AdaptiveTimeout:
         self.repeats = 0
 
     def asked(self, now_ms: float, *, again: bool = False) -> None:
-        """A request leaves now. again: it repeats the last one."""
+        """Record that a request is being sent. `again` marks it as a retry."""
         self.repeats = min(self.repeats + 1, DOUBLINGS_MAX) if again else 0
         self._asked_ms = now_ms
 
     def answered(self, now_ms: float) -> None:
-        """The answer came."""
+        """Record that the response has arrived."""
         if self.repeats == 0:
             took_ms = now_ms - self._asked_ms
             self._smoothed_ms += (took_ms - self._smoothed_ms) * (0.25 if self._smoothed_ms else 1.0)
 
     @property
     def ends_ms(self) -> float:
-        """When to repeat the request."""
+        """When the outstanding request times out."""
         wait_ms = max(self._least_ms, 3 * self._smoothed_ms) * (1 << self.repeats)
         return self._asked_ms + min(wait_ms, self._most_ms)

@@ -1,11 +1,10 @@
-"""Receives snapshots: asks for one chunk after the other, writes them to a new key generation, then switches to it.
+"""Receives snapshots: requests chunks sequentially, writes them to a new key generation, and then switches to it.
 
-Each chunk is written together with the progress of the transfer (`StoredShard.partial`). So an interrupted transfer continues
-from there, with the same leader or another one. This is safe because every record, from any sender, is at the log position of
-the snapshot or later, and replay skips entries that a record already contains. The sender's log only has to reach back to that
-position.
+Each chunk is written atomically with the transfer's progress (`StoredShard.partial`), so an interrupted transfer can resume,
+even from a different leader. This is safe because every checkpoint, from any sender, is at or after the snapshot's log index,
+and replay skips the entries that a checkpoint already includes. The sender's log only has to reach back to that index.
 
-Invariant: each chunk is stored once, in the order of names. The next one is requested only when the last one is durable.
+Invariant: each chunk is stored once, in name order. The next one is requested only after the previous one is durable.
 """
 
 from __future__ import annotations
@@ -35,15 +34,18 @@ from cluster.shard.split import narrow
 _NEVER = float("inf")
 
 REPEATS_MAX = 6
-"""A transfer is given up after this many unanswered requests in a row. It continues when the leader offers it again."""
+"""A transfer is abandoned after this many consecutive retries. It resumes when the leader offers the snapshot again."""
 
 PATIENCES_MAX = 4
-"""The longest time between two requests, as a multiple of `patience_ms`."""
+"""The maximum interval between two requests, as a multiple of `patience_ms`."""
 
 
 @dataclass(slots=True)
 class _Incoming:
-    """number: the sender's number for this transfer."""
+    """The state of one snapshot transfer that this node is receiving.
+
+    number: the sender's ID for the transfer.
+    """
 
     replica: ShardReplica
     sender: ReplicaId
@@ -52,8 +54,10 @@ class _Incoming:
 
 
 class SnapshotReceiver:
-    """Receives the snapshots of one node. installed: how many it has switched to. patience_ms: how long to wait for a chunk
-    before it is requested again; about an election timeout.
+    """Receives and installs snapshots for all replicas of one node.
+
+    installed: the number of snapshots installed.
+    patience_ms: the base timeout after which a chunk is requested again, about one election timeout.
     """
 
     def __init__(self, patience_ms: float) -> None:
@@ -63,15 +67,13 @@ class SnapshotReceiver:
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work."""
         if not self._incoming:
             return _NEVER
         return min([incoming.patience.ends_ms for incoming in self._incoming.values()])
 
     def on_opening(self, replica: ShardReplica, opening: SnapshotOpening, now_ms: float, turn: ReadyBuilder) -> None:
-        """A leader offers a snapshot. Continue an interrupted transfer if the leader's log reaches back far enough; else begin
-        a new one.
-        """
+        """Handle a leader's snapshot offer. An interrupted transfer resumes if the leader's log reaches back far enough."""
         under_way = self._incoming.get(replica.id)
         if under_way is not None and (under_way.sender, under_way.number) == (opening.sender, opening.transfer):
             return
@@ -92,7 +94,7 @@ class SnapshotReceiver:
         self._pull(incoming, now_ms, turn)
 
     def _make_ready(self, replica: ShardReplica, opening: SnapshotOpening, turn: ReadyBuilder) -> bool:
-        """Prepare a key generation for the chunks. False if the snapshot is older than what this replica has applied."""
+        """Prepare a key generation for the chunks. Returns False if the snapshot is older than this replica's applied state."""
         least = replica.snapshot_index_min if replica.wants_snapshot else 0
         if not 0 <= opening.floor <= opening.point or opening.point < max(least, 1):
             return False
@@ -116,7 +118,7 @@ class SnapshotReceiver:
             turn.send_after_sync(node, SnapshotPull(*head, partial.point, partial.after))
 
     def on_chunk(self, replica: ShardReplica, chunk: SnapshotChunk, now_ms: float, turn: ReadyBuilder) -> None:
-        """Store a chunk; the last one switches to the new generation."""
+        """Store a chunk. After the last one, install the snapshot."""
         incoming = self._incoming.get(replica.id)
         if incoming is None or (incoming.sender, incoming.number) != (chunk.sender, chunk.transfer):
             _close(replica, chunk.sender, chunk.transfer, False, turn)
@@ -124,7 +126,7 @@ class SnapshotReceiver:
         partial = replica.stored.partial
         assert partial is not None, "a generation was begun"
         if chunk.after != partial.after:
-            return  # a repeated chunk
+            return  # duplicate chunk
         incoming.patience.answered(now_ms)
         if chunk.term < replica.raft.term or not _may_install(replica):
             self._finish(replica, chunk, False, turn)
@@ -142,13 +144,13 @@ class SnapshotReceiver:
         elif chunk.records:
             self._pull(incoming, now_ms, turn)
         else:
-            self._finish(replica, chunk, False, turn)  # not a valid chunk
+            self._finish(replica, chunk, False, turn)  # invalid chunk
 
     def _install(self, replica: ShardReplica, chunk: SnapshotChunk, now_ms: float, turn: ReadyBuilder) -> bool:
-        """Switch to the received state. False if it does not fit to this replica any more; then nothing is changed.
+        """Switch to the received state. Returns False, and changes nothing, if it no longer fits this replica.
 
-        If the replica keeps its log, the log continues after the snapshot. So the snapshot must not be older than what is
-        applied, and its last entry must be known to be committed.
+        If the replica keeps its log, replay continues after the snapshot. The snapshot must then be no older than the applied
+        state, and its last entry must be known to be committed.
         """
         end = decode_end(chunk.end)
         partial = replica.stored.partial
@@ -162,7 +164,8 @@ class SnapshotReceiver:
         if not resets and not replica.snapshot_index_min <= end.meta.index <= replica.raft.commit_index:
             return False
         start, ends = replica.cache.interval
-        whole_until = min(end.end, partial.interval_end or end.end)  # an earlier sender may have had a split that this lacks
+        # an earlier sender may have applied a split that this one has not
+        whole_until = min(end.end, partial.interval_end or end.end)
         if end.start != start or whole_until < start:
             return False
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
@@ -179,23 +182,23 @@ class SnapshotReceiver:
         _close(replica, chunk.sender, chunk.transfer, done, turn)
 
     def on_close(self, replica: ShardReplica, close: SnapshotClose) -> None:
-        """The sender gave up. The received chunks are kept."""
+        """End a transfer that the sender has abandoned. The received chunks are kept."""
         incoming = self._incoming.get(replica.id)
         if incoming is not None and (incoming.sender, incoming.number) == (close.sender, close.transfer):
             del self._incoming[replica.id]
 
     def sender_lost(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:
-        """The connection to a node is lost: end its transfers. The received chunks are kept."""
+        """End the transfers from a disconnected node. The received chunks are kept."""
         for shard, incoming in list(self._incoming.items()):
             if replicas[shard].members.node_of(incoming.sender) == node:
                 del self._incoming[shard]
 
     def forget(self, shard: ShardId) -> None:
-        """This node's replica of the shard was stopped."""
+        """End the transfer of a local replica that was stopped."""
         self._incoming.pop(shard, None)
 
     def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
-        """Repeat requests that were not answered in time."""
+        """Retry requests that have timed out."""
         if not self._incoming:
             return
         for shard, incoming in list(self._incoming.items()):
@@ -207,9 +210,7 @@ class SnapshotReceiver:
                         self._pull(incoming, now_ms, turn, again=True)
 
     def look_after(self, replica: ShardReplica, turn: ReadyBuilder) -> None:
-        """Ask the leader for a snapshot if a replica wants one. Erase a partial one that is not needed. Called at
-        housekeeping.
-        """
+        """During housekeeping, request a snapshot if the replica needs one, or delete a partial one that is obsolete."""
         if replica.id in self._incoming:
             return
         partial = replica.stored.partial
@@ -218,13 +219,15 @@ class SnapshotReceiver:
             if leader is not None and _may_install(replica):
                 turn.send_bulk(leader, SnapshotRequest(replica.id, replica.replica))
         elif partial is not None and partial.point <= replica.raft.commit_index:
-            replica.stored.give_up(turn)  # the replica got these entries through its log
+            replica.stored.give_up(turn)  # the replica has received these entries through its log
 
 
 def _may_install(replica: ShardReplica) -> bool:
-    """Whether the replica can take another state now. A leader's state comes from its own log. A replica whose Raft takes no
-    events would reset only the stored log: Raft would not know of it, and the log might begin in a term that is not durable.
-    Nor can a node whose disk is full.
+    """Return whether the replica can install a snapshot now.
+
+    A leader cannot, because its state comes from its own log, and neither can a node with a full disk. A replica whose Raft
+    instance accepts no events would reset only the stored log: Raft would not know of it, and the log might start in a term
+    that is not durable.
     """
     return not replica.leads and replica.health.may_vote and not replica.health.no_room
 

@@ -1,10 +1,10 @@
-"""Sends snapshots and history. A chunk leaves when the receiver has requested it and the node's rate limit allows it.
+"""Sends snapshots and history. A chunk is sent when the receiver has requested it and the node's rate limit allows it.
 
-During a transfer, the sender's log keeps the entries that the receiver will replay. After an interrupted transfer it keeps them
-for a while, as for a lagging follower, so that the transfer can continue (see `cluster.shard.compaction`).
+During a transfer, the sender's log retains the entries that the receiver will replay. After an interruption, it retains them
+for a while, as for a lagging follower, so that the transfer can resume (see `cluster.shard.compaction`).
 
-Invariant: each transfer has at most one chunk in flight, and at most TRANSFERS_MAX run at a time. Only the newest request of
-each replica is kept.
+Invariant: each transfer has at most one chunk in flight, and at most TRANSFERS_MAX run concurrently. Only the latest request
+from each replica is kept.
 """
 
 from __future__ import annotations
@@ -39,26 +39,28 @@ from cluster.shardmap.hashing import HASH_SPACE
 _NEVER = float("inf")
 
 CHUNK_BYTES = 512 * 1024
-"""Size of one chunk. Reading and sending it must not delay a turn, or other frames, for long."""
+"""The size of one chunk, small enough that reading and sending it does not delay a turn or other frames for long."""
 
 TRANSFERS_MAX = 2
-"""Snapshots that a node sends at a time, and that it receives at a time. Other replicas wait."""
+"""The maximum number of concurrent snapshot transfers per node, in each direction. Other replicas wait."""
 
 SILENT_PATIENCES = 10
-"""A receiver that requests nothing for this multiple of `patience_ms` is given up. It is more than a receiver's longest time
-between two requests (see `cluster.core.snapshot.receiver`).
+"""A transfer is abandoned if its receiver sends no request for this multiple of `patience_ms`.
+
+It exceeds the receiver's maximum interval between two requests (see `cluster.core.snapshot.receiver`).
 """
 
 Place = tuple[ShardId, ReplicaId]
 
 
 class SnapshotEnd(Struct, frozen=True, array_like=True):
-    """The end of a snapshot, sent with its last chunk.
+    """The trailer of a snapshot, which is sent with its last chunk.
 
-    meta: the log position of the snapshot. now_ms: the shard's time there.
-    doubted: some records may be wrong, so the receiver cannot confirm them when replicas are compared.
-    start, end: the shard's interval when the last record was read. Documents outside of it may be missing from the snapshot,
-        even if the receiver finds commands for them in the log.
+    meta: the snapshot's log position.
+    now_ms: the shard's time at that position.
+    doubted: whether some checkpoints may have diverged, in which case the receiver's copy does not count as a vote for them.
+    start, end: the shard's hash range when the last checkpoint was read. Documents outside it may be missing from the snapshot,
+    even if the receiver finds commands for them in the log.
     """
 
     meta: SnapshotMeta
@@ -69,7 +71,7 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
 
 
 def decode_end(body: bytes) -> SnapshotEnd | None:
-    """Decode and check what a peer sent; None if it is not valid."""
+    """Decode and validate a snapshot trailer from a peer. Returns None if it is invalid."""
     try:
         end = msgspec.msgpack.decode(body, type=SnapshotEnd)
     except UNDECODABLE:
@@ -86,12 +88,16 @@ def decode_end(body: bytes) -> SnapshotEnd | None:
 
 @dataclass(slots=True)
 class _Outgoing:
-    """One transfer to `peer`.
+    """The state of one snapshot transfer that this node is sending to the replica `peer`.
 
-    number: identifies the transfer between the two nodes. point: the log position of the snapshot.
-    heard_ms: when the receiver last requested a chunk. pull: that request, until it is answered. after: where it begins.
-    doubted: whether a document was compared with other replicas when the transfer began, so that its state may be wrong.
-    offered: whether the receiver was told. Before that, all records are saved that lack entries up to the point.
+    number: the ID of the transfer between the two nodes.
+    point: the snapshot's log index.
+    heard_ms: when the receiver last requested a chunk.
+    pull: that request, until it is answered.
+    after: the key after which the requested chunk starts.
+    doubted: whether a document was suspected of divergence when the transfer began.
+    offered: whether the offer has been sent. Before that, the sender checkpoints all documents with unsaved changes up to
+    `point`.
     """
 
     replica: ShardReplica
@@ -106,10 +112,10 @@ class _Outgoing:
 
 
 class SnapshotSender:
-    """Sends the snapshots and history of one node.
+    """Sends snapshots and history from all replicas of one node, under a shared rate limit.
 
-    patience_ms: about an election timeout. A receiver that requests nothing for SILENT_PATIENCES times as long is given up.
-    responds: whether a node sends heartbeats and answers them.
+    patience_ms: about one election timeout. A transfer is abandoned after SILENT_PATIENCES times this long without a request.
+    responds: returns whether a node both sends heartbeats and replies to them.
     """
 
     def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:
@@ -120,25 +126,25 @@ class SnapshotSender:
         self._silence_ms = patience_ms * SILENT_PATIENCES
         self._outgoing: dict[Place, _Outgoing] = {}
         self._waiting: dict[Place, tuple[ShardReplica, bool]] = {}
-        """Transfers for which there is no room yet, and whether their receivers are damaged."""
+        """Transfers that are waiting for a free slot, each with whether its receiver is corrupt."""
         self._history: dict[Place, tuple[ShardReplica, HistoryPull]] = {}
         self._number = 0
         self._taken_ms = -_NEVER
         self._failed: dict[ShardId, ShardReplica] = {}
 
     def take_failed(self) -> list[ShardReplica]:
-        """The replicas of which a transfer failed since the last call."""
+        """Return the replicas with a transfer that has failed since the last call."""
         if not self._failed:
             return []
         failed, self._failed = self._failed, {}
         return list(failed.values())
 
     def taken_ms(self, now_ms: float) -> float:
-        """When a receiver last got further. Now, if one waits for this node's rate limit."""
+        """Return when a receiver last made progress, or `now_ms` if one is waiting for this node's rate limit."""
         return now_ms if any(transfer.pull is not None for transfer in self._outgoing.values()) else self._taken_ms
 
     def deadline_ms(self, now_ms: float) -> float:
-        """When `tick` has something to do."""
+        """Return when `tick` next has work."""
         if not (self._outgoing or self._history):
             return _NEVER
         if not all(transfer.offered for transfer in self._outgoing.values()):
@@ -151,22 +157,24 @@ class SnapshotSender:
     # -- transfers ---------------------------------------------------------------------------------------------------
 
     def open(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder, *, damaged: bool = False) -> None:
-        """Offer a snapshot of a shard that is led here to `peer`, or queue the transfer. If an entry of the queue is lost, Raft
-        or the damaged replica asks again as long as it needs the snapshot.
+        """Start or queue a transfer of a locally led shard to `peer`.
 
-        damaged: the receiver has a log, and takes no snapshot that is older than what it has applied.
+        A queued transfer may be lost, because Raft or the corrupt replica keeps asking for as long as it needs the snapshot.
+
+        damaged: whether the receiver is a corrupt replica. It has a log, and rejects a snapshot that is older than its applied
+        state.
         """
         place = (replica.id, peer)
         node = replica.members.node_of(peer)
         doubted = bool(replica.cache.doubted)
-        if node is None or not replica.serves or replica.cache.withholds:  # do not send a state that may be wrong
+        if node is None or not replica.serves or replica.cache.withholds:  # do not send state that may have diverged
             return
         if not self._responds(node):
-            return  # records would be saved in vain, and the transfer would hold a place that other receivers need
+            return  # the transfer would checkpoint needlessly and occupy a slot that other receivers need
         under_way = self._outgoing.get(place)
         if under_way is not None:
             if under_way.offered and under_way.pull is None and now_ms - under_way.heard_ms >= self._patience_ms:
-                _send_opening(under_way, node, turn)  # the receiver may have been restarted
+                _send_opening(under_way, node, turn)  # the receiver may have restarted
             return
         if len(self._outgoing) >= TRANSFERS_MAX:
             self._waiting[place] = (replica, damaged)
@@ -174,18 +182,19 @@ class SnapshotSender:
         self._waiting.pop(place, None)
         self._number += 1
         point = replica.settled
-        if replica.archive is not None and not damaged:  # the receiver may lead next, and has to ship what the archive lacks
+        if replica.archive is not None and not damaged:  # the receiver may lead next, and must ship the unarchived entries
             point = max(replica.raft.snapshot.index, replica.archive.floor(point))
-        if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the entry of the split from its log
+        if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the split entry from its log
             point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
         self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
         resumed = replica.retention.interrupted.get(peer, point)
         replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
 
     def _offer(self, transfer: _Outgoing, node: NodeId, now_ms: float, turn: ReadyBuilder) -> None:
-        """Save the next records that lack entries up to the transfer's point. After the last ones, tell the receiver: they will
-        be on disk in the next turn, before its first request can come. Only `tick` may call this: a replica that stepped later
-        in the turn would find these records neither unsaved nor on disk.
+        """Checkpoint the next documents with unsaved changes up to the transfer's index. After the last ones, send the offer.
+
+        The checkpoints are on disk in the next turn, before the first request can arrive. Only `tick` may call this, because a
+        replica that stepped later in the turn would find them neither in the unsaved set nor on disk.
         """
         if transfer.replica.save_some(transfer.point, turn):
             transfer.offered = True
@@ -193,13 +202,13 @@ class SnapshotSender:
             _send_opening(transfer, node, turn)
 
     def on_request(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder) -> None:
-        """A damaged replica asks for a snapshot."""
+        """Handle a corrupt replica's request for a snapshot."""
         if replica.serves:
             replica.cache.withhold(peer)
         self.open(replica, peer, now_ms, turn, damaged=True)
 
     def on_pull(self, replica: ShardReplica, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
-        """The receiver requests the next chunk."""
+        """Handle the receiver's request for the next chunk."""
         place = (replica.id, pull.sender)
         transfer = self._outgoing.get(place)
         if transfer is None or transfer.number != pull.transfer:
@@ -215,7 +224,7 @@ class SnapshotSender:
             replica.retention = replica.retention.keep(pull.sender, pull.point)
 
     def on_close(self, replica: ShardReplica, close: SnapshotClose, now_ms: float, turn: ReadyBuilder) -> None:
-        """The receiver has the whole snapshot, or cannot take it now."""
+        """End a transfer that the receiver has completed or cannot accept now."""
         place = (replica.id, close.sender)
         transfer = self._outgoing.get(place)
         if transfer is not None and transfer.number == close.transfer:
@@ -224,7 +233,7 @@ class SnapshotSender:
             self._end(place, now_ms, turn, failed=not close.done)
 
     def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
-        """The connection to a node is lost: end its transfers. They continue when it is back."""
+        """End the transfers to a disconnected node. They resume when it reconnects."""
         for place, transfer in list(self._outgoing.items()):
             if place in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
                 with work_for(transfer.replica):
@@ -234,22 +243,23 @@ class SnapshotSender:
                 del self._history[place]
 
     def forget(self, shard: ShardId) -> None:
-        """This node's replica of the shard was stopped."""
+        """End the transfers of a local replica that was stopped."""
         self._failed.pop(shard, None)
         for places in (self._outgoing, self._waiting, self._history):
             for place in [place for place in places if place[0] == shard]:
                 del places[place]
 
     def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, turn: ReadyBuilder) -> None:
-        """A replica requests history. This node need not lead its shard."""
+        """Queue a replica's request for history. This node need not be the shard's leader."""
         node = replica.members.node_of(pull.sender)
-        if node is not None and (replica.id, pull.sender) in self._history:  # snapshots come first, and may take long
+        # still queued: snapshots take priority and can be slow
+        if node is not None and (replica.id, pull.sender) in self._history:
             head = (replica.id, replica.replica, pull.sender, pull.after)
             turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
         self._history[(replica.id, pull.sender)] = (replica, pull)
 
     def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
-        """Send requested chunks as far as the rate limit allows, and end transfers whose receivers are silent."""
+        """Send requested chunks as the rate limit allows, and end transfers whose receivers have timed out."""
         if not (self._outgoing or self._history):
             return
         for place, transfer in list(self._outgoing.items()):
@@ -259,7 +269,7 @@ class SnapshotSender:
         for place, (replica, pull) in list(self._history.items()):
             if self._bucket.ready_at_ms(now_ms) > now_ms:
                 break
-            if self._history.pop(place, None) is not None:  # else its replica has just failed
+            if self._history.pop(place, None) is not None:  # None if its replica has just failed
                 with work_for(replica):
                     self._send_history(replica, pull, now_ms, turn)
 
@@ -305,7 +315,7 @@ class SnapshotSender:
             return
         head = (replica.id, replica.replica, pull.sender, pull.after)
         wanted = Lacking(pull.first, pull.last, pull.after)
-        # A leader that has its history may remove this replica, and with it what the new shard of a split has not got yet.
+        # A leader that had this history could remove this replica before it has handed the history to a split's child.
         hands_over = replica.stored.clears and not replica.health.damaged
         try:
             if hands_over or not _has_history(replica, wanted):
@@ -348,7 +358,7 @@ def _close(replica: ShardReplica, peer: ReplicaId, number: int, turn: ReadyBuild
 
 
 def _has_history(replica: ShardReplica, wanted: Lacking) -> bool:
-    """Whether this replica has all of the wanted history: it has applied that far, and lacks none of it itself."""
+    """Return whether this replica has all of the requested history: it has applied that far and has no gap in the range."""
     own = replica.stored.lacking
     if replica.health.damaged or replica.settled < wanted.last:
         return False

@@ -1,21 +1,21 @@
-"""Transfers a whole shard's state to a replica that lacks it, while the shard continues to serve.
+"""Transfers a shard's entire state to a replica that needs it, while the shard continues to serve.
 
-A snapshot is not a copy at one instant. The sender first saves every changed record, some in each turn, so that no record on
-disk lacks an entry up to S, its applied index when it began. Then it reads them in key order. Records may change meanwhile, so
-some contain later entries. The receiver replays the log from S + 1 and skips, for each document, the entries that its record
-already contains. So nothing is paused, copied or locked.
+A snapshot is fuzzy rather than a point-in-time copy. Let S be the sender's applied index at the start. The sender first
+checkpoints every changed document, a few per turn, so that all checkpoints on disk include the entries up to S. It then reads
+them in key order. They may change in the meantime, so some include later entries. The receiver replays the log from S + 1 and
+skips, for each document, the entries that its checkpoint already includes. Nothing is paused, copied or locked.
 
-    leader                                        follower that lacks what the log no longer has, or whose state is damaged
+    leader                                        follower that needs compacted entries, or whose state is corrupt
       SnapshotOpening(point, floor)         ->
-                                            <-    SnapshotPull(point, after)      after the sync of what came before
+                                            <-    SnapshotPull(point, after)      once the previous chunk is durable
       SnapshotChunk(records, through, end)  ->
-      ...                                         the chunk with the end switches generations in one batch
+      ...                                         the last chunk switches generations in one batch
                                             <-    SnapshotClose(done)
     any peer                                <-    HistoryPull(first, last, after)
-      HistoryChunk(rows)                    ->    until nothing is lacking
+      HistoryChunk(rows)                    ->    until the history is complete
 
-Only the receiver tracks the progress of a transfer, durably. If a chunk is lost, it repeats the request. After a broken
-connection or a restart of either side, the leader sends a new opening, and the transfer continues after the last stored record.
+Only the receiver tracks progress, and does so durably. If a chunk is lost, it repeats the request. After a broken connection or
+a restart of either side, the leader sends a new offer, and the transfer resumes after the last stored checkpoint.
 """
 
 from __future__ import annotations
@@ -46,14 +46,17 @@ from cluster.shard.messages.ready import (
 from cluster.shard.replica import ShardReplica
 
 NUMBER_MAX = 1 << 62
-"""The highest valid number in a message. A frame can contain larger ones, but the storage format cannot."""
+"""The largest valid number in a message. A frame can encode larger ones, but the storage format cannot."""
 
 
 @dataclass(frozen=True, slots=True)
 class TransferConfig:
-    """bytes_per_second: limit for all snapshots and history that this node sends. chunk_bytes: size of one chunk.
-    patience_ms: how long to wait for an answer before the request is repeated; about an election timeout. history_ms: how old
-    history gets at least, where it is kept longest.
+    """The settings for snapshot and history transfers.
+
+    bytes_per_second: the rate limit for all snapshots and history that this node sends.
+    chunk_bytes: the size of one chunk.
+    patience_ms: the base timeout after which a request is retried, about one election timeout.
+    history_ms: returns the longest history retention period of any space.
     """
 
     bytes_per_second: int = 64 * 1024 * 1024
@@ -63,7 +66,10 @@ class TransferConfig:
 
 
 class Transfers:
-    """All snapshot transfers of one node, in both directions. responds: see `SnapshotSender`."""
+    """Manages all snapshot and history transfers of one node, in both directions.
+
+    responds: see `SnapshotSender`.
+    """
 
     def __init__(self, config: TransferConfig, responds: Callable[[NodeId], bool], now_ms: float) -> None:
         self._bucket = TokenBucket(config.bytes_per_second, config.chunk_bytes, now_ms)
@@ -73,43 +79,43 @@ class Transfers:
 
     @property
     def installed(self) -> int:
-        """How many snapshots this node has switched to."""
+        """The number of snapshots that this node has installed."""
         return self._receiving.installed
 
     @property
     def sent_bytes(self) -> int:
-        """How many bytes of snapshots and history this node has sent."""
+        """The total bytes of snapshots and history that this node has sent."""
         return self._bucket.charged
 
     def taken_ms(self, now_ms: float) -> float:
-        """When another node last got further with a snapshot from here."""
+        """Return when another node last made progress on a snapshot from this node."""
         return self._sending.taken_ms(now_ms)
 
     def deadline_ms(self, now_ms: float) -> float:
-        """When `tick` has something to do."""
+        """Return when `tick` next has work."""
         return min(self._sending.deadline_ms(now_ms), self._receiving.deadline_ms, self._history.deadline_ms)
 
     def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> list[ShardReplica]:
-        """Send the chunks and requests that are due. Returns replicas of which a transfer failed: their state changed."""
+        """Send the chunks and requests that are due. Returns the replicas whose state changed because a transfer failed."""
         self._sending.tick(now_ms, turn, work_for)
         self._receiving.tick(now_ms, turn, work_for)
         self._history.tick(now_ms, turn, work_for)
         return self._sending.take_failed()
 
     def start(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
-        """Begin the transfers that a leader's Raft core asked for."""
+        """Start the transfers that a leader's Raft instance has requested."""
         wanted = replica.snapshots_wanted
         replica.snapshots_wanted = NO_ITEMS
         for peer in wanted:
             self._sending.open(replica, peer, now_ms, turn)
 
     def look_after(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
-        """Ask for what a damaged or incomplete replica lacks. Called at its housekeeping."""
+        """Request the snapshot or history that a corrupt or incomplete replica needs. Called during housekeeping."""
         self._receiving.look_after(replica, turn)
         self._history.look_after(replica, now_ms)
 
     def on_item(self, replica: ShardReplica, item: TransferItem | PullItem, now_ms: float, turn: ReadyBuilder) -> None:
-        """Take a message from another replica of this shard. Raises InvalidRequest if its numbers are not valid."""
+        """Handle a message from another replica of this shard. Raises InvalidRequest if its numbers are out of range."""
         check_item(item)
         if isinstance(item, SnapshotPull):
             self._sending.on_pull(replica, item, now_ms, turn)
@@ -129,20 +135,20 @@ class Transfers:
             self._history.on_chunk(replica, item, now_ms, turn)
 
     def node_connected(self, node: NodeId, now_ms: float) -> None:
-        """That node can be asked again."""
+        """Retry history requests now that `node` has connected."""
         self._history.node_connected(node, now_ms)
 
     def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
-        """Messages to and from that node may be lost."""
+        """Abandon the outgoing snapshots and the history requests for a node, because messages to and from it may be lost."""
         self._sending.node_lost(node, now_ms, turn, work_for)
         self._history.node_lost(node, now_ms)
 
     def sender_lost(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:
-        """End the snapshots that this node receives from that one."""
+        """End the snapshot transfers that this node is receiving from `node`."""
         self._receiving.sender_lost(node, replicas)
 
     def forget(self, shard: ShardId) -> None:
-        """This node's replica of the shard was stopped: end its transfers."""
+        """End the transfers of a local replica that was stopped."""
         self._sending.forget(shard)
         self._receiving.forget(shard)
         self._history.forget(shard)
