@@ -60,7 +60,7 @@ class CoreConfig:
 
     @property
     def hasty(self) -> bool:
-        """Whether the election timeout is so short that heartbeats must be acknowledged immediately, not with the next round."""
+        """Whether the election timeout is so short that heartbeats must be acknowledged immediately."""
         return self.election_timeout_ms < HEARTBEATS_MIN_PATIENT * self.heartbeat_ms
 
     def beat_due_ms(self, due_ms: float, now_ms: float) -> float:

@@ -279,7 +279,7 @@ class NodeLiveness:
     # -- local leaderships and terms ---------------------------------------------------------------------------------
 
     def list_due_ms(self, now_ms: float) -> float:
-        """Return when to send the round that announces a new leadership: now, unless the rate limit for long lists delays it."""
+        """Return when to send the round that announces a new leadership: now, unless a long list is rate-limited."""
         if not self._rounds:
             return now_ms
         return max(now_ms, self._rounds[-1] + len(self._led) / LISTED_PER_MS)

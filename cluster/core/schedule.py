@@ -131,7 +131,7 @@ class Schedule:
             self.watched.pop(shard, None)
 
     def look_at_resting(self, replica: ShardReplica) -> None:
-        """A fast path of `look_at` for a replica that remains at rest, and so can only be waiting for its timer or for apply."""
+        """A fast path of `look_at` for a replica that remains at rest, and so waits only for its timer or for apply."""
         raft = replica.raft
         if raft.deadline_ms < self._armed.get(replica.id, _NEVER):
             self._arm(replica.id, raft.deadline_ms)

@@ -1,32 +1,32 @@
-"""Decides where the replicas and leaders of all shards should be, and computes the steps that bring them there.
+"""Pure planning logic that decides where the replicas and leaders of all shards belong, and the steps to get them there.
 
-The controller, in the order in which it works:
+The placement controller, in the order in which it works:
 
-    view         its input: the state of nodes, and the reports of shards
+    view         its input: the state of the nodes and the reports of shard leaders
     rules        its settings
-    controller   makes a plan from a view
+    controller   computes a plan from a view
     plan         its output: orders for shards, with explanations
-    draft        the plan while it is made: counts, limits, which nodes may take a replica
-    leaders      transfers leaderships away from nodes, and balances them
-    clocks       which voters have a wrong clock
+    draft        a plan under construction: counts, limits and eligible nodes
+    leaders      moves leadership off unsuitable nodes, and rebalances leaders
+    clocks       identifies voters whose clocks are too skewed to lead
     repair       replaces dead, missing or badly placed voters
-    splits       decides which shards are split
-    balance      balances numbers of replicas
+    splits       decides which shards to split
+    balance      rebalances replica counts
 
-What carries out orders, and what operators ask:
+Executing orders and answering operators' questions:
 
     move         the configuration changes that move or replace a replica
-    time_left    how long the moves will take
-    drain        which shards block a drain or a decommission
-    tolerance    how many more nodes may fail
+    time_left    estimates how long pending moves will take
+    drain        finds the shards that block a drain or decommission
+    tolerance    computes how many more node failures the cluster tolerates
 
-Continuing without a lost majority, at an operator's decision:
+Operator-initiated recovery from quorum loss:
 
-    recovery           the steps, and the planner; begin here
-    surveys            its input: surviving replicas, and what the archive has
-    recovery_ranges    gives every hash range one source, also in a restore
-    recovery_sources   the best source of one shard
-    recovery_omissions names the copies that have more than a plan keeps
-    recovery_copies    finds the sources that take the place of another copy
+    recovery           the procedure and the planner; start here
+    surveys            its input: surviving replicas and archived histories
+    recovery_ranges    assigns one source to every hash range, for restores as well
+    recovery_sources   chooses the best source for one shard
+    recovery_omissions warns about copies that have more than the plan keeps
+    recovery_copies    finds the sources that displace another copy
     recovery_plan      its output
 """

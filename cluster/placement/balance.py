@@ -1,11 +1,11 @@
-"""Balances how many replicas each node has.
+"""Rebalances the number of replicas per node.
 
-A replica moves to a node that has at least two fewer, unless the voters of its shard would then stand closer together. Each
-such move lowers the sum of the squared counts, so balancing ends. Then no move between two nodes is left whose counts differ by
-more than one.
+A replica moves to a node that has at least two fewer, unless that would co-locate more of its shard's voters. Each move reduces
+the sum of the squared counts, so rebalancing terminates. At that point, no move is possible between two nodes whose counts
+differ by more than one.
 
-Invariant: no shard moves for balance while it needs a repair, or while any shard is unknown: a node with unknown replicas would
-look empty.
+Invariant: no shard is rebalanced while it needs repair, or while any shard is unknown, because a node with unknown replicas
+would appear empty.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from cluster.placement.view import Place, ShardReport
 
 
 def balance_replicas(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
-    """Order moves that bring the counts closer together, as long as there is room. Pauses after each pair of nodes.
+    """Order moves that even out the replica counts, up to the concurrency limits. Yields after each pair of nodes.
 
-    shards: those that may be moved besides those at rest.
+    shards: the movable shards in addition to `Draft.at_rest`.
     """
     movable = _Movable(draft, shards)
     while (found := (yield from movable.next())) is not None:
@@ -31,22 +31,25 @@ def balance_replicas(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
 
 
 def is_uneven(draft: Draft, shards: list[ShardId]) -> Generator[None, None, bool]:
-    """Whether `balance_replicas` would order a move."""
+    """Return whether `balance_replicas` would order a move."""
     return (yield from _Movable(draft, shards).next()) is not None
 
 
 class _Movable:
-    """Finds replicas to move. What holds for one shard of a place holds for all of them, so only places are compared."""
+    """A search for replicas whose move would even out the replica counts of the nodes.
+
+    Shards with the same leader and members (`Place`) are interchangeable, so it compares only those groups.
+    """
 
     def __init__(self, draft: Draft, shards: list[ShardId]) -> None:
         self._draft = draft
         self._held: dict[NodeId, dict[Place, list[ShardId]]] = {node: {} for node in draft.targets}
-        """By node and place, the shards that may leave the node. The next one to move is the last one."""
+        """For each node and `Place`, the shards that may move off the node. The last one moves first."""
         self._hopeless: set[tuple[NodeId, NodeId]] = set()
-        """Nodes between which nothing can move, whatever else is ordered."""
+        """Pairs of nodes between which no replica can move, regardless of other orders."""
         counts = [draft.replicas[node] for node in draft.targets]
         if not counts or max(counts) - min(counts) < 2:
-            return  # thousands of shards are not looked at while the counts are even
+            return  # the counts are even, so skip indexing thousands of shards
         places = {place: list(at_rest) for place, at_rest in draft.at_rest.items()}
         for shard in shards:
             if shard != SYSTEM_SHARD:
@@ -58,7 +61,7 @@ class _Movable:
                     self._held[voter][place] = found
 
     def next(self) -> Generator[None, None, tuple[ShardId, NodeId, NodeId] | None]:
-        """The next move that helps: which shard leaves which node, and where it goes."""
+        """Return the next useful move as (shard, source node, target node), or None."""
         counts = self._draft.replicas
         for leaving in sorted(self._held, key=lambda node: (-counts[node], node)):
             for joining in sorted(self._held, key=lambda node: (counts[node], node)):
@@ -74,7 +77,7 @@ class _Movable:
         return None
 
     def _between(self, leaving: NodeId, joining: NodeId) -> ShardId | None:
-        """A shard whose replica may move between these nodes. One that is led on the leaving node is the last choice."""
+        """Return a shard whose replica may move between these nodes, preferring one that the source node does not lead."""
         draft = self._draft
         found = []
         for place, shards in self._held[leaving].items():
@@ -89,12 +92,12 @@ class _Movable:
 
 
 def _keeps_distance(draft: Draft, voters: tuple[NodeId, ...], leaving: NodeId, joining: NodeId) -> bool:
-    """Whether the voters of a shard stand no closer together after a move."""
+    """Return whether a move co-locates no more of a shard's voters than before."""
     return draft.crowding(replaced(voters, leaving, joining)) <= draft.crowding(voters)
 
 
 def voter_to_replace(draft: Draft, report: ShardReport, learner: NodeId) -> NodeId | None:
-    """The voter that a learner, left by an earlier plan, should replace for balance; None when there is none."""
+    """Return the voter that a learner from an earlier plan should replace for rebalancing, or None."""
     able = [
         voter
         for voter in report.voters

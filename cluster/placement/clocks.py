@@ -1,8 +1,8 @@
-"""Which voters have so wrong a clock that they should not be given the leadership of their shard.
+"""Identifies the voters whose clocks are too skewed for them to lead their shard.
 
-A shard's time is its leader's clock, so a leader whose clock is far from the median of the voters' clocks transfers leadership
-(`cluster.core.clocks`). If others gave it back, leadership would wander. So everybody who chooses a successor judges clocks as
-that leader does: by the voters of the shard.
+A shard's time is its leader's clock, so a leader whose clock is far from the median of its voters' clocks transfers leadership
+(`cluster.core.clocks`). If another mechanism transferred it back, leadership would oscillate. All code that chooses a leader
+therefore applies the same test, relative to the shard's voters.
 """
 
 from __future__ import annotations
@@ -12,21 +12,22 @@ from statistics import median
 from typing import Final, TypeVar
 
 CLOCK_OFF_MS_MAX: Final = 500.0
-"""A clock that is closer to the median is right."""
+"""The maximum distance from the median at which a clock counts as correct."""
 
 Voter = TypeVar("Voter")
 
 
 def voters_median_ms(ahead_ms: Collection[float], voters: int) -> float | None:
-    """The median of the known clocks of so many voters; None if the clocks of most are unknown."""
+    """Return the median of the known clocks, or None unless they make up a majority of the `voters` voters."""
     return median(ahead_ms) if 2 * len(ahead_ms) > voters else None
 
 
 def worse_clocks(ahead_ms: Mapping[Voter, float], voters: int, leader: Voter | None = None) -> frozenset[Voter]:
-    """The voters whose clocks are wrong, and further from the median than the leader's. Empty if there is no median.
+    """Return the voters whose clocks are significantly further from the median than the leader's. Empty without a median.
 
-    ahead_ms: the known clocks of the voters, against any clock. voters: how many there are. leader: None to compare with a
-    right clock.
+    ahead_ms: the known voter clocks, as offsets from any common reference.
+    voters: the total number of voters.
+    leader: the current leader, or None to compare with a correct clock.
     """
     middle_ms = voters_median_ms(ahead_ms.values(), voters)
     if middle_ms is None:

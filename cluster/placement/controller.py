@@ -1,20 +1,19 @@
-"""Decides where replicas and leaders should be. The node that leads the system shard decides it for the whole cluster.
+"""The placement controller, which decides where replicas and leaders belong. It runs on the leader of the system shard.
 
-    1. Leaderships leave nodes that are suspect, draining, decommissioning or under maintenance, or whose disk is full.
-    2. Shards that need a repair get it: unsafe ones first, then those with a dead voter, then those whose voters share a zone
-       or a host, then those with a replica on a decommissioning node.
-    3. Shards that are too large or too busy are split.
-    4. When no node has changed for a while, numbers of leaderships and of replicas are balanced.
+    1. Move leadership off nodes that are suspect, draining, decommissioning or under maintenance, or whose disk is full.
+    2. Repair shards: first unsafe ones, then those with a dead voter, then those whose voters share a zone or host, and
+       finally those with a replica on a decommissioning node.
+    3. Split shards that are too large or too busy.
+    4. Once the nodes have been stable for a while, rebalance leaders and replicas.
 
-A plan for thousands of shards takes longer than a node may be silent. So it is made in small steps, and the caller does other
-things between them.
+Planning for thousands of shards takes longer than a node may go without heartbeats, so the planner is a generator that yields
+to its caller between small steps.
 
-A plan follows from the present state of the cluster alone. So the next controller, on another node, makes the same plan. A
-controller remembers only since when things are as they are, and a new one waits again.
+A plan depends only on the current state of the cluster, so a new controller on another node reaches the same plan. A controller
+remembers only how long conditions have held, and a new one restarts those timers.
 
-Invariants: nothing is ordered before enough shards have reported, while too many nodes look dead, or while an operator has
-frozen the cluster. A plan carries the term of the system shard's leader, so that no node follows a controller that has been
-replaced.
+Invariants: nothing is ordered until enough shards have reported, while too many nodes appear dead, or while an operator has
+frozen the cluster. A plan carries the term of the system shard's leader, so that no node obeys a superseded controller.
 """
 
 from __future__ import annotations
@@ -31,17 +30,20 @@ from cluster.placement.view import ClusterView
 from cluster.shardmap.nodes import Standing
 
 TRANSFER_TIMEOUT_MS = 5_000.0
-"""A node that does not lead this long after it was ordered to is avoided,"""
+"""A node that has not become leader this long after a transfer was ordered is avoided as a target."""
 AVOID_MS = 60_000.0
-"""for this long."""
+"""How long such a node is avoided."""
 LOAD_PERIODS_MAX = 2.5
-"""The load of a shard with a new leader is known after so many measuring periods at the latest."""
+"""The maximum number of measurement periods until the load of a shard with a new leader is known."""
 NodeStates = tuple[tuple[NodeId, int, int, bool], ...]
-"""(node, standing, liveness, full) of every node."""
+"""The (node, membership state, liveness, disk full) of every node."""
 
 
 class Controller:
-    """Every node has one. It is asked only while the node leads the system shard."""
+    """The placement controller, which computes a plan of moves, leadership transfers and splits from a view of the cluster.
+
+    Every node has one, but uses it only while it leads the system shard.
+    """
 
     def __init__(self, rules: PlacementRules) -> None:
         self._rules = rules
@@ -50,14 +52,14 @@ class Controller:
         self._nodes: NodeStates = ()
         self._unchanged_since_ms = 0.0
         self._load_moved_ms = 0.0
-        """When a leadership was last transferred for load. What that did is known after the next measurement."""
+        """When leadership was last transferred because of load. The effect is known only after the next measurement."""
         self._transfers: dict[tuple[ShardId, NodeId], float] = {}
-        """The ordered leadership transfers, and since when each is ordered."""
+        """The pending leadership transfers, each with the time at which it was first ordered."""
         self._avoid: dict[tuple[ShardId, NodeId], float] = {}
-        """Nodes that did not take over a leadership, and until when they are avoided."""
+        """The (shard, node) pairs whose leadership transfer failed, each with the time until which it is avoided."""
 
     def plan(self, view: ClusterView, now_ms: float) -> Generator[None, None, Plan]:
-        """Make the plan for now. Pauses after each shard. The same view gives the same plan."""
+        """Compute the current plan, yielding after each shard. The same view produces the same plan."""
         self._compare(view, now_ms)
         self._avoid = {refused: until for refused, until in self._avoid.items() if until > now_ms}
         draft = Draft(view, self._rules, now_ms, frozenset(self._avoid))
@@ -78,7 +80,7 @@ class Controller:
         )
 
     def _compare(self, view: ClusterView, now_ms: float) -> None:
-        """Note what has changed since the last step."""
+        """Restart the timers if the term or the state of any node has changed since the last plan."""
         if view.term != self._term:
             self._term = view.term
             self._warm = False
@@ -90,7 +92,7 @@ class Controller:
             self._unchanged_since_ms = now_ms
 
     def _note_transfers(self, draft: Draft) -> None:
-        """Remember since when transfers are ordered, and which nodes do not take over."""
+        """Track how long each transfer has been pending, and avoid the targets of those that time out."""
         ordered = {(order.shard, order.to) for order in draft.orders.values() if isinstance(order, Transfer)}
         self._transfers = {each: self._transfers.get(each, draft.now_ms) for each in ordered}
         for each, since_ms in self._transfers.items():
@@ -101,12 +103,12 @@ class Controller:
                 draft.look_again(draft.now_ms + 1.0)
 
     def _standstill(self, draft: Draft) -> str:
-        """Why nothing at all may be ordered; empty if orders are possible."""
+        """Return the reason why no orders may be issued at all, or an empty string."""
         view = draft.view
         rules = self._rules
         if view.settings.frozen:
             return "everything is frozen: `moot shards thaw` lets replicas move again"
-        # Replicas leave decommissioned nodes in any case. So an operator can confirm that dead nodes will not come back.
+        # Dead nodes that are being decommissioned do not count, so that an operator can confirm that they will not return.
         leaving = {node for node, known in view.nodes.items() if known.standing is Standing.DECOMMISSIONING}
         others = [node for node in view.nodes if node not in leaving or not draft.away(node)]
         away = sorted(node for node in others if draft.away(node))
@@ -156,10 +158,10 @@ class Controller:
         return not held
 
     def _balance(self, draft: Draft, shards: list[ShardId]) -> Iterator[None]:
-        """shards: those that may be moved for balance, besides those at rest."""
+        """Rebalance leaders and replicas. `shards` lists the movable shards in addition to `Draft.at_rest`."""
         due_ms = self._unchanged_since_ms + self._rules.balance_after_ms
         if len(draft.known) < len(draft.view.shards):
-            return  # the unknown shards would not be counted
+            return  # the counts would omit the unknown shards
         if draft.now_ms < due_ms:
             draft.look_again(due_ms)
             draft.uneven = yield from balance.is_uneven(draft, shards)
@@ -172,7 +174,7 @@ class Controller:
 
 
 def _finish_learner(draft: Draft, shard: ShardId) -> None:
-    """A shard that needs no repair may have a learner. Finish the move for balance that it belongs to, or remove it."""
+    """Handle a learner in a shard that needs no repair: complete its rebalancing move, or remove it."""
     report = draft.known[shard]
     learner = next(iter(report.learners), None)
     if learner is None or shard in draft.orders:
@@ -188,7 +190,7 @@ def _finish_learner(draft: Draft, shard: ShardId) -> None:
 
 
 def _notes(draft: Draft) -> dict[NodeId, NodeNote]:
-    """What each node has, as far as it is known, and a remark for operators."""
+    """Return each node's known replica and leader counts, with a remark for operators."""
     replicas, leads = draft.holds, draft.led
     unknown = len(draft.view.shards) - len(draft.known)
     notes = {}

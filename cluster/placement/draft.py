@@ -1,13 +1,13 @@
-"""A plan while the controller makes it: the orders so far, and the limits that further orders must keep.
+"""A placement plan under construction: the orders so far, and the limits that further orders must respect.
 
-Nearly all of thousands of shards need nothing. `take_in` groups these by their place, and what holds for one shard of a place
-holds for all of them. The others are looked at one by one.
+Nearly all shards need no action. `take_in` groups those by leader and members (`Place`), so that each group is evaluated once.
+The remaining shards are evaluated individually.
 
-`Draft` counts replicas and leaderships as they will be once all orders so far are done. So two moves of one plan never fill the
-same gap.
+`Draft` counts replicas and leaders as they will be after all orders so far, so two moves in one plan never correct the same
+imbalance.
 
-Invariants: a shard has at most one order. No node receives or sends more replicas than the rules allow, except for moves that
-had begun before.
+Invariants: a shard has at most one order. No node receives or sends more replicas concurrently than the rules allow, except for
+moves that had already started.
 """
 
 from __future__ import annotations
@@ -23,13 +23,16 @@ from cluster.placement.view import ClusterView, Liveness, NodeView, Place, Shard
 from cluster.shardmap.nodes import Standing
 
 Crowding = tuple[int, int]
-"""(pairs of voters in the same zone, pairs on the same host). Fewer is better. A count, unlike a rule about the number of
-zones, also says what is best with too few zones: three voters in two zones stand two and one, never three and none."""
+"""A co-location score: the number of voter pairs in the same zone, and the number on the same host. Lower is better.
+
+Unlike a rule about distinct zones, it also ranks placements when there are too few zones: three voters in two zones are split
+two and one, never three and zero.
+"""
 NOT_CROWDED: Crowding = (0, 0)
 
 
 def crowding(nodes: Mapping[NodeId, NodeView], voters: Iterable[NodeId]) -> Crowding:
-    """How close the voters of a shard stand. A node that is unknown, or has no label, shares no zone or host with others."""
+    """Return the co-location score of a shard's voters. An unknown or unlabeled node shares no zone or host with others."""
     zones: Counter[str] = Counter()
     hosts: Counter[tuple[str, str]] = Counter()
     for voter in voters:
@@ -48,22 +51,24 @@ def _pairs(counts: Iterable[int]) -> int:
 
 
 def replaced(voters: Iterable[NodeId], leaving: NodeId | None, joining: NodeId | None) -> tuple[NodeId, ...]:
-    """The voters after `joining` replaced `leaving`. Without one of the two a voter is only removed or added."""
+    """Return the voters after `joining` replaces `leaving`. If either is None, a voter is only removed or only added."""
     rest = [voter for voter in voters if voter != leaving]
     return (*rest, joining) if joining is not None else tuple(rest)
 
 
 class Draft:
-    """The orders so far, and what is known of nodes and shards.
+    """A placement plan under construction, with the projected state of the nodes and shards.
 
-    known: the shards whose leader has reported and is alive. targets: the nodes that may get replicas.
-    at_rest: by place, the shards that need nothing. looked_at: all other known shards. Both in the order of their numbers.
-    holds, led: how many replicas of any kind each node has now, and how many shards it leads.
-    replicas: voters on each node once all orders are done, without those of the system shard. leads: how many shards each node
-        leads then.
-    avoid: leaderships that were ordered for long and that the node did not take.
-    uneven: whether replicas wait to be moved for balance.
-    wrong_clocks: the nodes whose clocks are far from the median of all. Each shard has a judgement of its own: `worse_clocks`.
+    known: the shards whose leader has reported and is alive.
+    targets: the nodes that may receive replicas.
+    at_rest: the shards that need no action, grouped by `Place` and sorted by ID.
+    looked_at: all other known shards, sorted by ID.
+    holds, led: each node's current number of replicas of any kind, and of shards that it leads.
+    replicas: each node's number of voters after all orders, excluding the system shard.
+    leads: the number of shards that each node leads after all orders.
+    avoid: the (shard, node) pairs whose leadership transfer has recently timed out.
+    uneven: whether replica rebalancing is pending.
+    wrong_clocks: the nodes whose clocks are far from the cluster-wide median. `worse_clocks` makes the per-shard decision.
     """
 
     def __init__(
@@ -87,7 +92,7 @@ class Draft:
         self.leads: Counter[NodeId] = Counter()
         self._receiving: Counter[NodeId] = Counter()
         self._sending: Counter[NodeId] = Counter()
-        # Results by set of voters: thousands of shards have few different sets.
+        # Cache results per set of voters, because thousands of shards share a few distinct sets.
         self._improvable: dict[tuple[NodeId, ...], bool] = {}
         self._crowding: dict[tuple[NodeId, ...], Crowding] = {}
         self._sound: dict[tuple[NodeId, ...], bool] = {}
@@ -98,7 +103,7 @@ class Draft:
         self.targets = tuple(sorted(node for node in view.nodes if self.takes_replicas(node)))
 
     def take_in(self) -> Iterator[None]:
-        """Take in the reports of all shards. Pauses after each."""
+        """Classify and count the reports of all shards, yielding after each."""
         here = {node for node, view in self.view.nodes.items() if not view.liveness.away}
         special = self._special()
         lag_max = self.rules.catch_up_entries
@@ -127,12 +132,12 @@ class Draft:
         self.looked_at.sort()
 
     def _special(self) -> set[ShardId]:
-        """Shards that are looked at whatever their leaders report."""
+        """Return the shards that must be evaluated individually regardless of their reports."""
         planned = [split.shard for split in self.view.splits]
         return {SYSTEM_SHARD, *self.view.settings.frozen_shards, *planned, *[shard for shard, _ in self.avoid]}
 
     def _count(self, place: Place, shards: list[ShardId]) -> None:
-        """Count shards of one place."""
+        """Add shards with the same `Place` to the per-node counts."""
         assert place.leader is not None, "only leaders report"
         count = len(shards)
         self.led[place.leader] += count
@@ -161,7 +166,7 @@ class Draft:
     # -- nodes -------------------------------------------------------------------------------------------------------
 
     def takes_replicas(self, node: NodeId) -> bool:
-        """Whether the state of a node lets it get replicas."""
+        """Return whether a node's state allows it to receive replicas."""
         view = self.view.nodes.get(node)
         return (
             view is not None
@@ -172,19 +177,19 @@ class Draft:
         )
 
     def maintained(self, node: NodeId) -> bool:
-        """Whether a node is under maintenance: it should lead nothing, and its replicas are not rebuilt elsewhere."""
+        """Return whether a node is under maintenance, in which case it should not lead and its replicas are not rebuilt."""
         return node == self._maintained
 
     def away(self, node: NodeId) -> bool:
-        """Whether a node is believed dead or has left, however short a time ago."""
+        """Return whether a node is considered dead or has left, however recently."""
         view = self.view.nodes.get(node)
         return view is None or view.liveness.away
 
     def gone(self, node: NodeId, observer: NodeId) -> tuple[bool, str]:
-        """Whether the replicas of a node are to be rebuilt elsewhere, and the reason. observer: the node that leads the shard.
+        """Return whether a node's replicas should be rebuilt elsewhere, and why. `observer` is the node of the shard's leader.
 
-        Two observations must agree: gossip says that the node is dead, and the shard's leader does not hear it. Then there is
-        time for it to come back, unless an operator has decommissioned it.
+        Two observations must agree: gossip reports the node as dead, and the shard's leader cannot reach it. The node then gets
+        a grace period to return, unless an operator is decommissioning it.
         """
         view = self.view.nodes.get(node)
         if view is None:
@@ -204,7 +209,7 @@ class Draft:
         return True, f"{node} is dead"
 
     def must_not_lead(self, node: NodeId) -> str:
-        """The reason why a node should lead nothing; empty when it may lead."""
+        """Return the reason why a node should not lead any shard, or an empty string."""
         found = self._must_not_lead.get(node)
         if found is None:
             found = self._must_not_lead[node] = self._why_not_lead(node)
@@ -223,13 +228,13 @@ class Draft:
         return f"{node} takes no commands, because its disk is full" if view.full else ""
 
     def worse_clocks(self, place: Place) -> frozenset[NodeId]:
-        """The voters that would hand over at once if they led the shards of a place, because their clocks are wrong."""
+        """Return the voters of a `Place` that would immediately give up leadership because their clocks are wrong."""
         if not self._clocks_ms or place.leader is None:
             return frozenset()
         known_ms = {voter: self._clocks_ms[voter] for voter in place.voters if voter in self._clocks_ms}
         return worse_clocks(known_ms, len(place.voters), place.leader)
 
-    # -- room --------------------------------------------------------------------------------------------------------
+    # -- limits and candidates ---------------------------------------------------------------------------------------
 
     def room_at(self, node: NodeId) -> bool:
         """Whether a node may receive one more replica now."""
@@ -244,14 +249,14 @@ class Draft:
         return self._sending[node] < self.rules.moves_out_max
 
     def crowding(self, voters: tuple[NodeId, ...]) -> Crowding:
-        """How close these voters stand."""
+        """Return the cached co-location score of these voters."""
         found = self._crowding.get(voters)
         if found is None:
             found = self._crowding[voters] = crowding(self.view.nodes, voters)
         return found
 
     def sound(self, voters: tuple[NodeId, ...]) -> bool:
-        """Whether a shard with these voters needs no repair. Saves the full check for nearly all shards."""
+        """Return whether a shard with these voters needs no repair. This fast path skips the full check for most shards."""
         found = self._sound.get(voters)
         if found is None:
             views = [self.view.nodes.get(voter) for voter in voters]
@@ -261,7 +266,7 @@ class Draft:
         return found
 
     def improvable(self, voters: tuple[NodeId, ...]) -> bool:
-        """Whether these voters would be less crowded with one of them on another node."""
+        """Return whether moving one of these voters to another node would improve their co-location score."""
         now = self.crowding(voters)
         if now == NOT_CROWDED:
             return False
@@ -273,17 +278,17 @@ class Draft:
         return found
 
     def candidates(self, report: ShardReport, leaving: NodeId | None) -> list[NodeId]:
-        """The nodes that may get a replica of a shard and have none. Sorted by crowding, then by number of replicas."""
+        """Return the eligible nodes without a replica of a shard, sorted by co-location score and then by replica count."""
         voters = report.voters
         free = [node for node in self.targets if report.status.on(node) is None]
         if len(free) > 1:
             free.sort(key=lambda node: (self.crowding(replaced(voters, leaving, node)), self.replicas[node], node))
         return free
 
-    # -- what is decided ---------------------------------------------------------------------------------------------
+    # -- recording decisions -----------------------------------------------------------------------------------------
 
     def move(self, shard: ShardId, leaving: NodeId | None, joining: NodeId | None, cause: Cause, why: str) -> None:
-        """Order a move. The caller has checked that there is room."""
+        """Order a move. The caller must have checked the concurrency limits."""
         assert shard not in self.orders, "a shard has at most one order"
         report = self.known[shard]
         self.orders[shard] = Move(shard, leaving, joining, cause, why)
@@ -314,11 +319,11 @@ class Draft:
         self.explained[shard] = Explanation(state, why)
 
     def queue(self, shard: ShardId, why: str) -> None:
-        """Record that a shard's move waits until there is room."""
+        """Record that a shard's move is waiting for the concurrency limits."""
         self.explained[shard] = Explanation(State.WAITING, why, queued=True)
 
     def look_again(self, at_ms: float) -> None:
-        """Have the next plan made at this time at the latest: something will have changed by then."""
+        """Request a new plan no later than `at_ms`, when a timer expires."""
         self.again_ms = min(self.again_ms, at_ms)
 
 

@@ -1,9 +1,10 @@
-"""Finds the shards that block a drain or a decommission of a node, with the reason for each.
+"""Finds the shards that block draining or decommissioning a node, with the reason for each.
 
-It is asked before the standing of a node changes, and again to show what is left. It refuses in case of doubt: operators would
-end a decommission that cannot finish by force.
+The check runs before a node's membership state changes, and again to show what remains. It errs on the side of blocking,
+because operators would resort to force to end a decommission that cannot finish.
 
-Invariant: if nothing blocks, every shard of the node can keep its quorum and get all its voters on the nodes that answer now.
+Invariant: if no shard blocks, every shard on the node can keep its quorum and place all its voters on currently responsive
+nodes.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from cluster.shardmap.map import Shard
 
 
 class Lack(enum.Enum):
-    """What a shard would lack without the node. The values are shown to operators."""
+    """The way in which a shard would be impaired if a node left it. The values are shown to operators."""
 
     QUORUM = "below quorum"
     REPLICAS = "below its replication factor"
@@ -26,7 +27,10 @@ class Lack(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Blocker:
-    """A shard that a node cannot leave. why: for operators."""
+    """A shard that prevents a node from being drained or decommissioned.
+
+    why: the explanation for operators.
+    """
 
     shard: ShardId
     lack: Lack
@@ -35,10 +39,11 @@ class Blocker:
 
 @dataclass(frozen=True, slots=True)
 class Others:
-    """The other nodes of the cluster.
+    """The state of the nodes that remain when one node is drained or decommissioned.
 
-    alive: those that answer. able: those of them that may lead and get replicas. replication_factor: how many voters each shard
-    should have.
+    alive: the responsive nodes.
+    able: the subset that may lead shards and receive replicas.
+    replication_factor: the desired number of voters per shard.
     """
 
     alive: frozenset[NodeId]
@@ -47,7 +52,7 @@ class Others:
 
 
 def blocks_drain(node: NodeId, shards: Iterable[Shard], others: Others) -> list[Blocker]:
-    """The shards that no other node could lead."""
+    """Return the shards that no other node could lead."""
     found = []
     for shard, stay in _held(node, shards):
         if not stay & others.able:
@@ -56,7 +61,7 @@ def blocks_drain(node: NodeId, shards: Iterable[Shard], others: Others) -> list[
 
 
 def blocks_decommission(node: NodeId, shards: Iterable[Shard], others: Others, *, answers: bool) -> list[Blocker]:
-    """The shards that would lack a quorum or voters. answers: whether the node itself is alive."""
+    """Return the shards that would lose their quorum or have too few voters. `answers` is whether the node is alive."""
     found = []
     for shard, stay in _held(node, shards):
         voters = len(stay) + 1

@@ -1,21 +1,21 @@
-"""Decides which node leads each shard: transfers leadership away from nodes that should not lead, and balances the rest.
+"""Decides which node leads each shard: moves leadership off nodes that should not lead, and rebalances the rest.
 
-Leaderships that must leave a node go at once, several at a time, because a transfer is cheap and can be undone. Transfers for
-balance go one at a time, because clients of a shard wait during its transfer. Where nodes differ by hundreds, a share of the
-difference goes at a time; one by one would take an hour.
+Mandatory transfers start immediately, several at a time, because a transfer is cheap and reversible. Rebalancing transfers run
+one at a time, because a shard's clients wait during its transfer. If the counts differ by hundreds, a fraction of the
+difference is transferred at a time, because single transfers would take an hour.
 
-The fullest node may share no shard with the emptiest one. Then leadership passes through nodes between them. The last transfer
-of such a path is made first, so that no node ever leads more shards than before.
+The most loaded node may share no shard with the least loaded one. Leadership then moves along a path of intermediate nodes,
+last hop first, so that no intermediate node ever leads more shards than before.
 
-A leader whose replica is to be removed transfers its leadership first. The successor is chosen here and not by the move: a node
-that should not lead would be told to transfer it back.
+A leader whose replica is to be removed transfers leadership first. The successor is chosen here rather than by the move, which
+could pick a node that should not lead and would be ordered to transfer it back.
 
-A node that does not take over a leadership, for a reason that cannot be seen here, is asked last for a while (`Draft.avoid`).
+A node that fails to take over leadership for an unknown reason is tried last for a while (`Draft.avoid`).
 
-A node with a wrong clock gets no leadership for balance: it would hand over at once. If a leader must go, such a node is the
-last choice.
+A node with a wrong clock is never a rebalancing target, because it would immediately give up leadership. For a mandatory
+transfer, it is the last choice.
 
-Invariant: a node is asked to lead only if it is alive and may lead, and if its replica lacks no more than the rules allow.
+Invariant: a node is asked to lead only if it is alive and allowed to lead, and its replica's lag is within the limit.
 """
 
 from __future__ import annotations
@@ -30,18 +30,20 @@ from cluster.placement.plan import Cause, State
 from cluster.placement.view import Liveness, ShardReport
 
 LOAD_GAIN_MIN: Final = 1 / 4
-"""A transfer for load must relieve the busiest node by this share of `split_load`, the load that makes a shard busy."""
+"""A transfer for load must relieve the busy node by at least this fraction of `split_load`, the split threshold."""
 
 UNEVEN_SHARE: Final = 1 / 8
-"""How many leaderships are transferred for balance at a time: this share of the largest difference, at least one."""
+"""The number of concurrent rebalancing transfers, as a fraction of the largest difference in counts. At least one is made."""
 
 Successors = dict[NodeId, dict[NodeId, list[list[ShardId]]]]
-"""By leader and possible successor: the shards whose leadership could go from one to the other. Those that the same nodes could
-lead share a list, the least busy last. No list is empty."""
+"""For each leader and possible successor, the shards whose leadership could move from one to the other.
+
+Shards with the same eligible successors share a list, with the least busy shard last. No list is empty.
+"""
 
 
 def leave_nodes(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
-    """Order the transfer of leaderships away from nodes that should lead nothing. Pauses after each shard."""
+    """Order leadership transfers away from nodes that should not lead. Yields after each shard."""
     transfers = 0
     for shard in shards:
         yield
@@ -64,13 +66,13 @@ def leave_nodes(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
 
 
 def leave_replica(draft: Draft, shard: ShardId, leaving: NodeId, cause: Cause, why: str) -> bool:
-    """Before the voter on `leaving` is removed, transfer its leadership. False when it does not lead, or is the only voter.
+    """Transfer leadership before the voter on `leaving` is removed. Returns False if it does not lead or is the only voter.
 
-    A voter that should not lead gets the leadership only from another one that should not.
+    A voter that should not lead receives leadership only from another such voter.
     """
     report = draft.known[shard]
     if report.status.leader != leaving or leaving not in report.voters or len(report.voters) == 1:
-        return False  # the only voter leads until its replacement votes
+        return False  # a sole voter leads until its replacement is promoted
     to = _successor(draft, report)
     if to is None and draft.must_not_lead(leaving):
         to = next(iter(_voters_ready_to_lead(draft, report)), None)
@@ -82,7 +84,7 @@ def leave_replica(draft: Draft, shard: ShardId, leaving: NodeId, cause: Cause, w
 
 
 def balance_counts(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
-    """Order transfers that even out how many shards each node leads. Pauses after each."""
+    """Order transfers that even out the number of shards that each node leads. Yields after each."""
     if len(draft.targets) < 2 or _difference(draft) < 2:
         return
     successors = _possible_successors(draft, shards)
@@ -98,7 +100,7 @@ def _difference(draft: Draft) -> int:
 
 
 def _order_one(draft: Draft, successors: Successors) -> bool:
-    """Order one transfer for balance. False when none helps."""
+    """Order one rebalancing transfer. Returns False if none would help."""
     least = min(draft.leads[node] for node in draft.targets)
     for start in sorted(draft.targets, key=lambda node: (-draft.leads[node], node)):
         if draft.leads[start] - least < 2:
@@ -123,7 +125,7 @@ def _drop_empty(successors: dict[NodeId, list[list[ShardId]]]) -> None:
 
 
 def _last_of_path(draft: Draft, successors: Successors, start: NodeId) -> tuple[NodeId, NodeId] | None:
-    """The last transfer, (leader, successor), of the shortest path from `start` to a node that leads at least two fewer."""
+    """Return the last hop (leader, successor) of the shortest path from `start` to a node that leads at least two fewer."""
     came_from: dict[NodeId, NodeId] = {start: start}
     queue = deque([start])
     while queue:
@@ -138,7 +140,7 @@ def _last_of_path(draft: Draft, successors: Successors, start: NodeId) -> tuple[
 
 
 def _possible_successors(draft: Draft, shards: list[ShardId]) -> Successors:
-    """shards: those that may get another leader besides those at rest."""
+    """Build the graph of possible transfers for `shards` and for those in `Draft.at_rest`."""
     successors: Successors = {node: {} for node in draft.targets}
 
     def add(leader: NodeId | None, able: Iterable[NodeId], alike: list[ShardId]) -> None:
@@ -151,7 +153,7 @@ def _possible_successors(draft: Draft, shards: list[ShardId]) -> Successors:
     others: dict[tuple[NodeId | None, tuple[NodeId, ...]], list[ShardId]] = {}
     for shard in sorted(shards, key=lambda shard: (_load(draft, shard), shard), reverse=True):
         report = draft.known[shard]
-        # The leader of the system shard runs the controller, and the next one would have to learn everything again.
+        # Leave the system shard alone: its leader runs the controller, and a new one would have to collect all reports again.
         if shard != SYSTEM_SHARD and shard not in draft.orders and report.stable:
             able = tuple([to for to in _able_to_lead(draft, report) if (shard, to) not in draft.avoid])
             others.setdefault((report.place.leader, able), []).append(shard)
@@ -161,14 +163,14 @@ def _possible_successors(draft: Draft, shards: list[ShardId]) -> Successors:
 
 
 def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
-    """Transfer one busy shard from a node that leads too many of them to one with less to do. False when no transfer helps, and
-    before `due_ms`.
+    """Transfer one busy shard from an overloaded leader to a less loaded node. Returns whether a transfer was ordered.
 
-    Even counts are not enough: both halves of a shard that was split for its load could stay on one node.
+    Nothing is ordered before `due_ms`. Even counts are not enough, because both halves of a shard that was split for load could
+    stay on one node.
     """
     limit = 1000 * draft.rules.split_load
     loads: Counter[NodeId | None] = Counter(dict.fromkeys(draft.targets, 0))
-    for shard in draft.looked_at:  # a shard at rest has no load that counts
+    for shard in draft.looked_at:  # shards in `at_rest` have no significant load
         leader = draft.known[shard].place.leader
         if leader in loads:
             loads[leader] += _load(draft, shard)
@@ -187,7 +189,7 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
     if best is None:
         return False
     if draft.now_ms < due_ms:
-        draft.look_again(due_ms)  # a steady load is no news
+        draft.look_again(due_ms)  # a steady load triggers no report, so set a timer
         return False
     _, shard, to = best
     busy = draft.known[shard].status.leader
@@ -205,13 +207,13 @@ def _successor(draft: Draft, report: ShardReport) -> NodeId | None:
 
 
 def _able_to_lead(draft: Draft, report: ShardReport) -> list[NodeId]:
-    """The other voters that may take over and keep it, those that lead the fewest shards first."""
+    """Return the other voters that may take over leadership and would keep it, those with the fewest leaderships first."""
     wrong = draft.worse_clocks(report.place)
     return [node for node in _allowed_to_lead(draft, report) if node not in wrong]
 
 
 def _allowed_to_lead(draft: Draft, report: ShardReport) -> list[NodeId]:
-    """The other voters that may take over, those with wrong clocks last."""
+    """Return the other voters that may take over leadership, those with wrong clocks last."""
     return [
         node
         for node in _voters_ready_to_lead(draft, report)
@@ -220,7 +222,7 @@ def _allowed_to_lead(draft: Draft, report: ShardReport) -> list[NodeId]:
 
 
 def _voters_ready_to_lead(draft: Draft, report: ShardReport) -> list[NodeId]:
-    """The other voters that are not away and lack little of the log, also on nodes that should not lead."""
+    """Return the other voters that are alive and nearly caught up, including those on nodes that should not lead."""
     status = report.status
     if status.outgoing or status.transferring_to is not None:
         return []

@@ -1,19 +1,18 @@
-"""Moves a replica from one node to another, one configuration change at a time.
+"""Computes the steps that move a replica from one node to another, one configuration change at a time.
 
-    1. The joining node gets a learner, under an id that the shard never used.
-    2. When the learner has caught up, and the leaving node leads, leadership goes to the best other voter.
-    3. The learner becomes a voter and the leaving voter a learner, through a joint configuration that the leader leaves by
-       itself.
+    1. The joining node gets a learner with a replica ID that the shard has never used.
+    2. Once the learner has caught up, the leaving node transfers leadership, if it has it, to the best other voter.
+    3. The learner is promoted and the leaving voter demoted by joint consensus, which the leader exits automatically.
     4. The leaving replica, now a learner, is removed.
 
-A replica that lost its log is replaced by a new one on the same node. It can neither vote nor acknowledge, so it goes first:
-it becomes a learner and is removed, then its node gets a learner that catches up and becomes a voter.
+A replica that lost its log is replaced by a new one on the same node. It can neither vote nor acknowledge, so it is demoted and
+removed first. Its node then gets a learner, which catches up and is promoted.
 
-Each step follows from the shard's present configuration alone. So a move goes on from any point at which a leader or a
-controller died.
+Each step follows from the shard's current configuration alone, so a move can resume after a leader or controller fails at any
+point.
 
-Invariants: no step removes a voter before its replacement votes, unless that voter lost its log. A step changes at most one
-voter each way. A node has at most one replica of a shard.
+Invariants: no step removes a voter before its replacement is a voter, unless it lost its log. A step adds and removes at most
+one voter each. A node has at most one replica of a shard.
 """
 
 from __future__ import annotations
@@ -27,15 +26,17 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.messages import Places
 
 CATCH_UP_ENTRIES = 1_000
-"""A learner that lacks more entries than this is not proposed as a voter yet. Raft has a stricter limit (LearnerBehind)."""
+"""A learner that lags by more entries is not proposed for promotion. Raft enforces a stricter limit (LearnerBehind)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One replica of a shard, as the reporting replica sees it.
+    """One member of a shard's Raft configuration, with its replication progress.
 
-    match: entries up to here are durable at the member; 0 if unknown. lag: how many entries it lacks. Only a leader knows them;
-    both are 0 in the report of another replica.
+    match: the highest index known to be durable on the member, or 0 if unknown.
+    lag: the number of entries by which it trails the leader.
+
+    Only a leader knows the progress, so both fields are 0 in another replica's report.
     """
 
     replica: ReplicaId
@@ -46,13 +47,16 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationStatus:
-    """The members of a shard, by the newest configuration in the log of the reporting replica.
+    """A shard's membership, according to the latest configuration in the log of the reporting replica.
 
-    index: the entry of that configuration, 0 for the first one; `ConfigurationChanges.change` compares it. committed: whether
-        that entry is committed.
-    outgoing: the old voters, inside a joint configuration. highest: ids up to this one are never used again.
-    members: sorted by replica. leader: its node, None if unknown. leads: whether the reporting replica is the leader.
-    transferring_to: the replica that leadership is being transferred to.
+    index: the log index of that configuration, or 0 for the initial one. `ConfigurationChanges.change` compares it.
+    committed: whether that entry is committed.
+    outgoing: the old voters during joint consensus.
+    highest: the highest replica ID used so far. IDs are never reused.
+    members: the members, sorted by replica ID.
+    leader: the leader's node, or None if unknown.
+    leads: whether the reporting replica is the leader.
+    transferring_to: the target of a leadership transfer in progress.
     """
 
     shard: ShardId
@@ -69,28 +73,33 @@ class ConfigurationStatus:
     transferring_to: ReplicaId | None
 
     def on(self, node: NodeId | None) -> Member | None:
-        """The member on this node."""
+        """Return the member on `node`, or None."""
         return next((member for member in self.members if member.node == node), None)
 
     def lacks_log(self, learner: Member) -> bool:
-        """Whether a learner lacks too much to vote. One without any entry may never have answered."""
+        """Return whether a learner is too far behind to be promoted. One with no entries may never have responded."""
         return learner.lag > CATCH_UP_ENTRIES or (self.leads and not learner.match)
 
 
 class Action(enum.Enum):
+    """The kind of step that a replica move needs next."""
+
     CHANGE = "change"
     """Propose the configuration with these voters, learners and places."""
     TRANSFER = "transfer"
     """Transfer leadership to the node `to`."""
     WAIT = "wait"
-    """Ask again later."""
+    """Retry later."""
     DONE = "done"
     """The move is complete."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What a move needs now. why: the reason, for operators."""
+    """The next step of a replica move: an action and its parameters.
+
+    why: the explanation for operators.
+    """
 
     action: Action
     why: str
@@ -103,11 +112,13 @@ class Step:
 def next_step(
     status: ConfigurationStatus, leaving: NodeId | None, joining: NodeId | None, avoided: Collection[NodeId] = ()
 ) -> Step:
-    """The next step of moving the replica on `leaving` to `joining`. Without `joining` the shard loses a replica, without
-    `leaving` it gains one. avoided: nodes that get the leadership only if no other can.
+    """Return the next step of moving the replica on `leaving` to `joining`.
 
-    Raises InvalidRequest when there is nothing to move, when both nodes or neither have a voter, or when no voter would be
-    left. An interrupted move leaves none of these behind, so another move has changed one of the two replicas.
+    Omit `joining` to remove a replica, or `leaving` to add one. The nodes in `avoided` receive leadership only as a last
+    resort.
+
+    Raises InvalidRequest if there is nothing to move, if both nodes or neither have a voter, or if no voter would remain. An
+    interrupted move never leaves such a state, so another move must have changed one of the two replicas.
     """
     if leaving == joining:
         raise InvalidRequest("a move goes from one node to another")
@@ -147,11 +158,12 @@ def next_step(
 
 
 def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId, *, wanted: bool) -> Step:
-    """The next step of replacing `lost`, a replica on `node` that lost its log.
+    """Return the next step of replacing `lost`, a replica on `node` that lost its log.
 
-    The node reports the lost replica until it has a voter again, and the leader takes the next step at each report.
-    wanted: whether the shard should have a replica on the node. Raises InvalidRequest when the lost replica is the only voter:
-    nobody else has its entries.
+    The node reports the lost replica until it has a voter again, and the leader performs one step per report. Raises
+    InvalidRequest if the lost replica is the only voter, because no other replica has its entries.
+
+    wanted: whether the shard should have a replica on the node.
     """
     unsettled = _unsettled(status)
     if unsettled is not None:
@@ -180,7 +192,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
 
 
 def _unsettled(status: ConfigurationStatus) -> Step | None:
-    """The reason to wait while an earlier change is in progress."""
+    """Return a WAIT step if an earlier configuration change is still in progress."""
     if status.outgoing:
         return Step(Action.WAIT, "the joint configuration is being left")
     if not status.committed:
@@ -193,13 +205,13 @@ def _change(why: str, voters: set[ReplicaId], learners: set[ReplicaId], places: 
 
 
 def _successor(status: ConfigurationStatus, leaving: Member, avoided: Collection[NodeId]) -> Member | None:
-    """The other voter that has most of the log, one that is not avoided if there is one."""
+    """Return the most up-to-date other voter, preferring one that is not in `avoided`."""
     others = [member for member in status.members if member.replica in status.voters and member.replica != leaving.replica]
     return max(others, key=lambda member: (member.node not in avoided, member.match, -member.replica), default=None)
 
 
 class Stage(enum.Enum):
-    """How far a move is, for operators. In this order; a stage with nothing to do is skipped."""
+    """The stages of a replica move, in order, as shown to operators. A stage with nothing to do is skipped."""
 
     ADDING = "adding"
     CATCHING_UP = "catching up"
@@ -211,9 +223,9 @@ class Stage(enum.Enum):
 
 
 def check_move(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) -> None:
-    """Raise InvalidMove unless the move that an operator asks for can begin or go on here, or is complete.
+    """Raise InvalidMove unless a move that an operator requested can start, can continue or is complete.
 
-    `next_step` would turn a mistaken pair of nodes into another change: the shard would gain or lose a replica.
+    Given the wrong pair of nodes, `next_step` would perform a different change, in which the shard gains or loses a replica.
     """
     shard = status.shard
     old = status.on(leaving)
@@ -241,7 +253,7 @@ def check_move(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) ->
 
 
 def stage_of(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) -> Stage:
-    """The stage of a move that `check_move` accepts. RECORDING: only the shard map may not show it yet."""
+    """Return the stage of a move that `check_move` accepts. In RECORDING, only the shard map update may be outstanding."""
     old = status.on(leaving)
     new = status.on(joining)
     if status.outgoing:

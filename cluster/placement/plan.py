@@ -1,9 +1,9 @@
-"""The controller's plan: the orders for shards, and an explanation for each shard that is not as it should be.
+"""The placement controller's output: orders for shards, and an explanation for each shard that is not in its desired state.
 
-An order describes a move or a leadership transfer that should be in progress. Receiving the same plan again changes nothing.
-An order that is missing from the next plan has ended.
+An order describes a move or leadership transfer that should be in progress. Orders are idempotent, and one that is missing from
+the next plan has ended.
 
-Invariant: a shard has at most one order, and a shard without an explanation is as it should be.
+Invariant: a shard has at most one order, and a shard without an explanation is in its desired state.
 """
 
 from __future__ import annotations
@@ -18,45 +18,51 @@ NEVER = float("inf")
 
 
 class Cause(enum.IntEnum):
-    """Why a shard is changed; lower values are more urgent. The numbers are sent to other nodes and never change."""
+    """The reason for a placement order.
+
+    Lower values are more urgent. The values are sent to other nodes and must not change.
+    """
 
     UNSAFE = 1
-    """One more failure would cost the shard its quorum, or it has too few voters."""
+    """The shard would lose its quorum with one more failure, or has too few voters."""
     DEAD = 2
     """A voter is dead."""
     SPREAD = 3
-    """Two voters share a zone or a host, and need not."""
+    """Two voters share a zone or host although a better placement exists."""
     LEAVING = 4
     """A node is draining, decommissioning, suspect or under maintenance."""
     LEADERS = 5
-    """Leaderships are unevenly spread."""
+    """Leaders are unevenly distributed."""
     REPLICAS = 6
-    """Replicas are unevenly spread."""
+    """Replicas are unevenly distributed."""
     LEFT_OVER = 7
-    """A learner that no move needs."""
+    """The shard has a learner that no move needs."""
 
 
 class State(enum.Enum):
-    """Of a shard that is not as it should be, or may not be. The values are shown to operators."""
+    """The placement status of a shard that is not known to be in its desired state. The values are shown to operators."""
 
     MOVING = "moving"
     WAITING = "waiting"
-    """It waits for something that will happen without an operator."""
+    """The shard is waiting for a condition that resolves without an operator."""
     BLOCKED = "blocked"
-    """It waits for an operator."""
+    """The shard needs an operator's intervention."""
     SPLITTING = "dividing"
-    """It is being split in two."""
+    """The shard is being split."""
     BUSY = "busy"
-    """Its replicas are as they should be, but it has too much load for one shard and cannot be split."""
+    """The shard is placed correctly but overloaded, and cannot be split."""
     FROZEN = "frozen"
-    """An operator has frozen it."""
+    """An operator has frozen the shard's placement."""
     UNKNOWN = "unknown"
-    """Its leader has not reported."""
+    """The shard's leader has not reported."""
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """The replica on `leaving` moves to `joining`. Without `joining` it is removed, without `leaving` one is added."""
+    """An order to move a shard's replica from the node `leaving` to the node `joining`.
+
+    If `joining` is None, the replica is only removed. If `leaving` is None, a replica is only added.
+    """
 
     shard: ShardId
     leaving: NodeId | None
@@ -67,7 +73,7 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class Transfer:
-    """Leadership goes to the node `to`."""
+    """An order to transfer a shard's leadership to the node `to`."""
 
     shard: ShardId
     to: NodeId
@@ -80,7 +86,7 @@ Order = Move | Transfer
 
 @dataclass(frozen=True, slots=True)
 class PlannedSplit:
-    """The shard should be split at the key hash `at`."""
+    """A request to split a shard at the key hash `at`."""
 
     shard: ShardId
     at: int
@@ -89,7 +95,10 @@ class PlannedSplit:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """Why a shard is in this state, for operators. queued: it only waits for its turn."""
+    """A shard's placement status and the reason for it, as shown to operators.
+
+    queued: whether the shard is waiting only for the limits on concurrent moves.
+    """
 
     state: State
     why: str
@@ -98,9 +107,11 @@ class Explanation:
 
 @dataclass(frozen=True, slots=True)
 class NodeNote:
-    """What a node has, as far as leaders have reported.
+    """A summary of one node's placement for operators, based on the reports of shard leaders.
 
-    replicas: voters and learners. leads: how many shards it leads. why: a remark for operators, empty if there is none.
+    replicas: the number of voters and learners on the node.
+    leads: the number of shards that it leads.
+    why: a remark for operators, or empty.
     """
 
     replicas: int
@@ -110,13 +121,13 @@ class NodeNote:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What the controller orders now.
+    """The placement controller's current orders, with explanations for operators.
 
-    term: of the system shard's leader that made the plan; orders of an older term are void.
-    standstill: why nothing at all is ordered; empty if orders are possible.
-    uneven: replicas will move for balance once no node has changed for a while.
-    splits: new splits, without those planned already.
-    again_ms: when to make the next plan if nothing is reported before.
+    term: the term of the system shard's leader that made the plan. Orders from older terms are ignored.
+    standstill: the reason why no orders may be issued at all, or empty.
+    uneven: whether replicas will be rebalanced once the nodes have been stable for a while.
+    splits: newly requested splits, excluding those that are already planned.
+    again_ms: when to replan if no report arrives earlier.
     """
 
     term: Term

@@ -1,24 +1,25 @@
-"""Quorum recovery: how shards continue after they have permanently lost a majority of their voters.
+"""Quorum recovery: plans how shards continue after they have permanently lost a majority of their voters.
 
-No election can bring such a shard back. An operator may decide to continue from what is left, and entries that only the lost
-replicas had are lost then. So the planner refuses in case of doubt: no node may hear a node that is said to be lost, and every
-silent node must be named as lost. The survivors may be from before a move, so any node can have the newest replica.
+No election can revive such a shard. An operator may decide to continue from the surviving data, which loses the entries that
+only the lost replicas had. The planner therefore rejects anything doubtful: no node may be in contact with a node that is
+declared lost, and every unresponsive node must be declared lost. The survivors may predate a move, so any node can have the
+newest replica.
 
-    1. Survey. Every node that answers reports its replicas, and which of the lost nodes it hears.
-    2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). A survivor that takes the place of
-       another copy is read in full first. Nothing has changed so far.
-    3. Bar. Each node refuses messages of the lost nodes from now on, durably. This cannot be undone.
-    4. Load. Sources get what only the archive has. No copy of a range is deleted before its replacement is durable.
-    5. Record. The system shard removes the lost nodes, and notes the decision. If necessary it is recovered first. Only now is
-       the shard map final, so the ranges are planned once more.
-    6. Recover. Each source becomes the only voter of its shard, with a new id, in a later term and a new line.
+    1. Survey. Every responsive node reports its replicas, and which of the lost nodes it can reach.
+    2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). A survivor that displaces another
+       copy is first read in full. Nothing has changed up to this point.
+    3. Fence. Each node durably rejects all further messages from the lost nodes. This cannot be undone.
+    4. Load. Sources receive what only the archive has. No copy of a range is deleted before its replacement is durable.
+    5. Record. The system shard, which is recovered first if necessary, removes the lost nodes and records the decision. Only
+       now is the shard map final, so the ranges are planned again.
+    6. Recover. Each source becomes the only voter of its shard, with a new ID, a later term and a new log lineage.
 
-Each step may be repeated, and a plan follows from a new survey alone. So after an interruption the same command continues. The
-other survivors are rebuilt like any missing replicas.
+Every step is idempotent, and a plan depends only on a fresh survey, so rerunning the command resumes an interrupted recovery.
+The other survivors are rebuilt like any missing replica.
 
-Invariant: the old replicas never form a quorum beside the recovered shard. All survivors bar the lost nodes, so none of them
-helps the lost nodes to a majority. If the lost nodes come back, the first survivor that they reach tells them that they were
-removed. A node that no survivor knew stops too (`cluster.core.replicas.unsurveyed`).
+Invariant: the old replicas never form a quorum alongside the recovered shard. All survivors fence the lost nodes, so none of
+them contributes to such a quorum. If the lost nodes return, the first survivor that they reach notifies them of their removal.
+A node that no survivor knew of stops as well (`cluster.core.replicas.unsurveyed`).
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
 from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey
 
 SHARD_IDS_SKIPPED = 100_000
-"""The lost majority of the system shard may have given out further shard ids, so new ones begin at a multiple of this."""
+"""The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
 _LOWERED = "this plan keeps less than that of the interrupted run"
 
 
@@ -57,15 +58,17 @@ def plan_recovery(
     line: int = 0,
     continued: frozenset[ShardId] = frozenset(),
 ) -> RecoveryPlan:
-    """The plan to continue without the `lost` nodes.
+    """Return the plan for continuing without the `lost` nodes.
 
-    only: recover these shards, and those whose documents their survivors have; if empty, all that have no quorum.
-    archived: what the archive has, if it is to be used. wall_ms: the present time, which numbers the new line.
-    line: that of an earlier plan of the same run, which this one keeps. continued: the shards of such plans.
+    only: the shards to recover, along with those whose documents their survivors have. If empty, all shards without a quorum.
+    archived: the archived histories, if the archive is to be used.
+    wall_ms: the current time, from which the new lineage is numbered.
+    line: the lineage of an earlier plan in the same run, which this plan keeps.
+    continued: the shards of such earlier plans.
 
-    Raises errors that the operator can correct: UnknownNode, UnknownShard, NodeAlive, LossIncomplete. Raises QuorumStands when
-    no shard, or a named one, needs a recovery. Raises NothingSurvives when a named shard or the system shard has no source, and
-    StaleConfiguration while a recovered shard has yet to split or to elect its leader.
+    Raises UnknownNode, UnknownShard, NodeAlive or LossIncomplete for mistakes that the operator can correct. Raises
+    QuorumStands if no shard needs recovery or a named one does not, NothingSurvives if a named shard or the system shard has no
+    source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader.
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
@@ -76,11 +79,11 @@ def plan_recovery(
     for shard in sorted(only):
         if shard not in sources.holders and not sources.replicas(shard):
             raise UnknownShard(f"there is no shard {shard}")
-        if sources.has_quorum(shard) and not lost <= begun:  # else this recovery may have restored it
+        if sources.has_quorum(shard) and not lost <= begun:  # otherwise this recovery may have restored the quorum
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sources.replicas(shard))}", shard=shard)
     system, unrecorded = _plan_system(sources, survivors, only)
     highest = max(sources.shard_ids, default=SYSTEM_SHARD)
-    # Every recovery of the system shard bars another node, so no two of them choose the same ids.
+    # Every recovery of the system shard fences at least one more node, so no two of them choose the same IDs.
     block = max(highest // SHARD_IDS_SKIPPED + 1, len(lost | begun)) * SHARD_IDS_SKIPPED
     next_shard = block if (system or unrecorded) and sources.ceilings is not None else 0
     ranged = plan_ranges(sources, ShardId(next_shard or highest + 1), only and only | continued, adopts=True)
@@ -89,7 +92,7 @@ def plan_recovery(
     if not lost:
         _check_only_voters([*system, *ranged], sources)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
-    # The plan for a shard that is left in a reserve tells more than this refusal.
+    # For a shard that remains in a reserve, the plan is more informative than this error.
     gone = [each.shard for each in ranged if each.shard in dead and not name_stranded(sources, each).stranded]
     if named := sorted(only.intersection(gone)):
         raise NothingSurvives(f"every node with a replica of shard {named[0]} is lost", shards=", ".join(map(str, named)))
@@ -102,7 +105,7 @@ def plan_recovery(
     lowered = _lowered(shards, survivors) if lost <= begun else ()
     shards = tuple([each.warned(_LOWERED) if each.shard in lowered else each for each in shards])
     unreported = tuple([ShardStart(each.shard, each.start) for each in ranged if each.shard not in sources.reported])
-    # A source from before an earlier recovery still counts on the nodes that were lost then.
+    # A source that predates an earlier recovery still has the nodes that were lost then in its configuration.
     earlier = begun if system or unrecorded else begun.intersection(node for each in shards for node in each.voters)
     plan = RecoveryPlan(
         tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported, lowered=lowered
@@ -113,7 +116,7 @@ def plan_recovery(
 
 
 def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[ArchivedHistory]) -> list[ShardRecovery]:
-    """The sources of all hash ranges for a restore, in their order. The only node is a new one that holds nothing.
+    """Return the sources of all hash ranges for a restore, in hash order. The only node is a new, empty one.
 
     starts: the first hash of each shard that is known to exist.
     """
@@ -125,7 +128,7 @@ def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[Arc
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:
-    """See `RecoveryPlan.lowered`."""
+    """Return the shards for which this plan keeps less than the plan of an interrupted run."""
     orders = {each.shard: each for each in shards}
     agreed = [each for survey in survivors for each in survey.agreed if each.shard in orders]
     return tuple(sorted({each.shard for each in agreed if orders[each.shard].falls_short_of(each)}))
@@ -134,7 +137,7 @@ def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tu
 def _plan_system(
     sources: Sources, survivors: Sequence[Survey], only: frozenset[ShardId]
 ) -> tuple[tuple[ShardRecovery, ...], ShardRecovery | None]:
-    """The recovery of the system shard if it needs one, and one that an earlier attempt has not recorded."""
+    """Return the system shard's recovery if it needs one, and any recovery that an earlier attempt did not record."""
     replicas = sources.replicas(SYSTEM_SHARD)
     if sources.has_quorum(SYSTEM_SHARD):
         source, newest = max(replicas.items(), key=lambda each: each[1].newness)
@@ -151,7 +154,7 @@ def _plan_system(
 
 
 def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId], shard: ShardId) -> None:
-    """Raise LossIncomplete unless every node that a survivor knows has answered or is lost. shard: one without a quorum."""
+    """Raise LossIncomplete unless every node known to a survivor has responded or is lost. `shard` is named in the error."""
     gone = lost.union(begun, *[survey.removed for survey in survivors])
     known = frozenset[NodeId]().union(*[survey.peers for survey in survivors])
     if silent := sorted(known - gone - {survey.node for survey in survivors}):
@@ -164,7 +167,7 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
 
 def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> None:
     """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
-    if sources.ceilings is None:  # older releases refuse the record of such a recovery
+    if sources.ceilings is None:  # older releases reject the record of such a recovery
         raise InvalidRequest("to recover a shard although no node is lost, restart all nodes with release 0.4")
     for each in shards:
         if each.origin is Origin.ARCHIVE:
@@ -176,7 +179,7 @@ def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> Non
 def _check_lost(
     surveys: Sequence[Survey], survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId]
 ) -> None:
-    """Raise unless all nodes agree that these nodes are gone. Nodes that were barred before are not checked again."""
+    """Raise an error unless all nodes agree that the `lost` nodes are down. Already fenced nodes are not rechecked."""
     for node in sorted(lost):
         if not any(node in survey.known for survey in surveys):
             raise UnknownNode(f"there is no node {node!r}")

@@ -1,4 +1,4 @@
-"""Finds the sources of a recovery that take the place of another copy. The command reads these in full before it erases one."""
+"""Finds the recovery sources that displace another copy. The CLI reads them in full before it deletes any copy."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from cluster.placement.surveys import ArchivedHistory, Survey
 def displacing_survivors(
     plan: RecoveryPlan, surveys: Sequence[Survey], archived: Sequence[ArchivedHistory]
 ) -> list[ShardRecovery]:
-    """The shards that continue from a survivor although some of its documents have another copy: on a node or in the archive,
-    in the same shard or in a parent or child. An only copy is better than none, even if it is damaged.
+    """Return the shards that continue from a survivor although another copy of some of their documents exists.
+
+    That copy may be on a node or in the archive, and in the same shard or in a parent or child. Sole copies are not returned,
+    because even a corrupt copy is better than none.
     """
     survivors = [each for each in plan.shards if each.origin is Origin.SURVIVOR]
     complete = [each for each in archived if each.complete]

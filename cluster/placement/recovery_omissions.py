@@ -1,7 +1,7 @@
-"""The last check of a recovery plan. It does not depend on how the planner has chosen the sources.
+"""The final check of a recovery plan, which is independent of how the planner chose the sources.
 
-Invariant: every archived history, surviving replica and reserve in a planned range is its source, or is superseded by a source
-that is at least as new, or is named in a caution.
+Invariant: every archived history, surviving replica and reserve in a planned range is the range's source, is superseded by a
+source that is at least as new, or is named in a warning.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from cluster.placement.recovery_sources import Sources
 
 
 class _Copy(NamedTuple):
-    """The entries of a shard in one place. node: None for the archive."""
+    """One copy of a shard's log, which a recovery plan either uses, supersedes or warns about.
+
+    node: the node that has the copy, or None for the archive.
+    """
 
     line: int
     last: LogIndex
@@ -27,7 +30,7 @@ class _Copy(NamedTuple):
 
 
 def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[ShardRecovery, ...]:
-    """The orders, each with a caution for every place that has newer entries of its range than it keeps."""
+    """Return `orders`, each with a warning for every copy that has newer entries for its range than the order keeps."""
     by_id = {each.shard: each for each in orders}
     ranged = sorted([each for each in orders if each.end], key=lambda each: each.start)
     starts = [each.start for each in ranged]
@@ -43,7 +46,7 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
 
 
 def name_stranded(sources: Sources, order: ShardRecovery) -> ShardRecovery:
-    """The order with a caution for each reserve that has a newer copy of its hashes, and cannot be the source."""
+    """Return `order` with a warning for each reserve that has a newer copy of its range but cannot be the source."""
     for node, each in sources.stranded:
         is_newer = order.origin is Origin.NOTHING or (each.line, sources.starts[each.shard], each.last_index) > order.recency
         if is_newer and each.start < order.end and order.start < each.end:
@@ -71,9 +74,9 @@ def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
     if order.origin is not Origin.SURVIVOR:
         return True
     source = sources.replicas(order.shard)[order.source]
-    if copy.node is None:  # a halted source keeps more entries than it is sure to run, and has a caution for those
+    if copy.node is None:  # a halted source keeps more entries than it is sure to apply, and already has a warning for those
         return (copy.line, copy.last) > (source.line, source.last_index)
-    # A longer log of an earlier term has only entries that were never committed.
+    # The extra entries in a longer log from an earlier term were never committed.
     newest = source.newness if order.archived is None else max(source.newness, order.archived.newness)
     return sources.replicas(copy.shard)[copy.node].newness > newest
 

@@ -1,4 +1,4 @@
-"""The plan of a quorum recovery: for each hash range without a quorum, where its documents come from."""
+"""The plan of a quorum recovery, which names the source of the documents for each hash range that has no quorum."""
 
 from __future__ import annotations
 
@@ -23,23 +23,24 @@ from cluster.shardmap.map import MapState, Placement
 
 
 class Origin(StrEnum):
-    """Where the documents of a shard come from."""
+    """The kind of source from which a quorum recovery takes a shard's documents."""
 
     SURVIVOR = "survivor"
-    """Its own replica on the source node. The archive may continue that log."""
+    """The shard's own replica on the source node. The archive may extend its log."""
     PARENT = "parent"
-    """A replica from before the shard was split off. That replica splits it off again."""
+    """A replica of the parent shard from before the split, which performs the split again."""
     ARCHIVE = "archive"
-    """A base and the entries after it, of the shard or of an ancestor from before the split."""
+    """A base backup and the subsequent entries, of the shard itself or of an ancestor from before the split."""
     NOTHING = "nothing"
-    """No copy is left. The shard begins empty."""
+    """No copy remains, so the shard starts empty."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cession:
-    """A survivor gives up the hashes from `at` on, because it is from before the split that created `child`.
+    """An instruction for a surviving replica to give up the hashes from `at` onward, because it predates the split into
+    `child`.
 
-    creates: whether the child begins with these documents. Otherwise it has a better source, and they are deleted.
+    creates: whether the child starts with these documents. Otherwise the child has a better source, and they are deleted.
     """
 
     at: int
@@ -49,22 +50,27 @@ class Cession:
 
 @dataclass(frozen=True, slots=True)
 class ShardRecovery:
-    """How one shard continues.
+    """The plan for recovering one shard from quorum loss: its source, its hash range, and the copies that it replaces.
 
-    source: the node that will have its only replica. replica, term: the new id of that replica, and the term of the entry that
-        makes it the only voter. line: the line that begins there; 0 counts on, as nodes before release 0.4 do.
-    last_term, last_index: where the log of the source ends now. If that changes, a new plan is needed.
-    commit_index: up to where the replica knows its log to be committed; later entries are kept too.
-    recovered, from_line: its fork and its line.
-    voters: the nodes of the old voters. vacated: those of them that answer and have no usable replica.
+    source: the node that will have the shard's only replica.
+    replica, term: that replica's new ID, and the term of the entry that makes it the only voter.
+    line: the log lineage that starts with that entry. 0 increments the previous one, as nodes before release 0.4 do.
+    last_term, last_index: the current end of the source's log. If it changes, a new plan is needed.
+    commit_index: the source's commit index. Later entries are kept as well.
+    recovered, from_line: the index of the source's last recovery, and its current lineage.
+    voters: the nodes of the old voters.
+    vacated: those of them that respond but have no usable replica.
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
-    caution: a warning for the operator about this choice; empty if there is none.
-    start, end: the range with which it continues. cessions: what the source has beyond that, the highest hashes first.
-    archived: what the archive contributes; None if nothing. halted_at: see SurvivingReplica.
-    log_start: the first hash of the shard whose log is kept. It is below `start` if that is an ancestor.
-    splits: those that the source has yet to apply. has_replica: whether any survivor has documents of this range.
-    saved: see SurvivingReplica. forfeited: those of `rebuilt` that have more than the source. The caution names them.
-    stranded: the nodes with a newer copy of its hashes in a reserve that cannot be the source. The caution names them too.
+    forfeited: those of `rebuilt` that have more than the source. The warning names them.
+    stranded: the nodes with a newer copy of the range in a reserve that cannot be the source. The warning names them too.
+    caution: a warning for the operator about this choice, or empty.
+    start, end: the hash range with which the shard continues.
+    cessions: the ranges beyond `end` that the source gives up, highest hashes first.
+    archived: the archived history that contributes to the shard, if any.
+    log_start: the first hash of the shard whose log is kept. It is below `start` if that shard is an ancestor.
+    splits: the splits that the source has yet to apply.
+    has_replica: whether any survivor has documents in this range.
+    halted_at, saved: see `SurvivingReplica`.
     """
 
     shard: ShardId
@@ -96,8 +102,9 @@ class ShardRecovery:
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
-        """The line and the index of the last entry that is sure to be kept. After a split, a parent's entries are not
-        those of its child, although they have the same indexes.
+        """The lineage and index of the last entry that is certain to be kept.
+
+        After a split, a parent's entries differ from those of its child even though they have the same indexes.
         """
         line, index = self._log_end
         if self.origin is not Origin.PARENT:
@@ -107,7 +114,7 @@ class ShardRecovery:
 
     @property
     def keeps_unconfirmed(self) -> bool:
-        """Whether it keeps entries that are not known to be committed. A leader of a later term may have replaced them."""
+        """Whether the plan keeps entries that are not known to be committed, and that a later leader may have replaced."""
         return self.archived is None and self.commit_index < self.kept[1]
 
     @property
@@ -123,24 +130,24 @@ class ShardRecovery:
 
     @property
     def extent(self) -> Extent:
-        """All that the source has. Unlike `kept`, this includes the entries after a halt."""
+        """The full extent of the source. Unlike `kept`, it includes the entries after a halt."""
         own = Extent(self.from_line, self.last_term, self.last_index)
         log = own if self.archived is None else self.archived.extent
         return replace(log, index=max(log.index, self.saved))
 
     @property
     def reach(self) -> Recency:
-        """Like `recency`, for the whole `extent`."""
+        """Like `recency`, but for the full `extent`."""
         return self.extent.line, self.log_start, self.extent.index
 
     def keeps_less_than(self, other: ShardRecovery) -> bool:
-        """Whether another source of the same hashes may have an entry that this one lacks."""
+        """Return whether another source for the same hashes may have an entry that this one does not."""
         is_same_log = self.reach[:2] == other.reach[:2]
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
         return self.recency < other.recency or self.reach < other.reach or ends_in_older_term
 
     def falls_short_of(self, agreed: Continuation) -> bool:
-        """Whether it keeps less than an earlier run's plan for this shard, or deletes a copy that this plan did not name."""
+        """Return whether this keeps less than an earlier run's plan for the shard, or deletes a copy not named in that plan."""
         told = agreed.extent
         if self.reach[:2] != (told.line, agreed.log_start):
             return self.reach[:2] < (told.line, agreed.log_start)
@@ -149,31 +156,33 @@ class ShardRecovery:
 
     @property
     def needs_loading(self) -> bool:
-        """Whether the source must be given a state or entries first."""
+        """Whether the source node must first be loaded with state or entries."""
         return self.archived is not None or self.origin is Origin.NOTHING
 
     def may_create(self, child: ShardRecovery) -> bool:
-        """Whether a split in this survivor's log puts the range of `child` into a new replica, so no cession deletes it."""
+        """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
         splits = self.splits if self.archived is None else self.splits + self.archived.splits
         return any(self.start < each.at <= child.start for each in splits)
 
     def warned(self, caution: str) -> ShardRecovery:
-        """The same with one more caution."""
+        """Return a copy with an additional warning."""
         return replace(self, caution="; ".join(filter(None, [self.caution, caution])))
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryPlan:
-    """The plan that an operator confirms.
+    """The complete plan of a quorum recovery, which an operator confirms.
 
-    lost: the lost nodes, sorted. barred: whether a survivor has barred one of them already, in an earlier attempt.
-    removed: whether the system shard has removed them all. shards: the shards to recover, the system shard first.
-    dead: shards of which no copy is left. They are among `shards`, unless a survivor has a release before 0.4.
-    unrecorded: a recovery of the system shard in an earlier attempt that ended before it was recorded.
-    unreported: the shards without a quorum that the map does not show yet.
-    next_shard, version: the system shard continues above these shard ids and versions of its decisions, which the lost nodes
-        may have used. 0 if a survivor has a release before 0.4.
-    lowered: the shards of which it keeps less than the plan of an interrupted run.
+    lost: the lost nodes, sorted.
+    barred: whether a survivor has already fenced one of them in an earlier attempt.
+    removed: whether the system shard has removed all of them.
+    shards: the shards to recover, with the system shard first.
+    dead: the shards of which no copy remains. They are also in `shards`, unless a survivor runs a release before 0.4.
+    unrecorded: a recovery of the system shard by an earlier attempt that was interrupted before recording it.
+    unreported: the shards without a quorum that are not in the shard map yet.
+    next_shard, version: the lower bounds for new shard IDs and metadata versions, because the lost nodes may have used smaller
+    ones. Both are 0 if a survivor runs a release before 0.4.
+    lowered: the shards for which this plan keeps less than the plan of an interrupted run.
     """
 
     lost: tuple[NodeId, ...]
@@ -194,11 +203,11 @@ class RecoveryPlan:
 
     @property
     def line(self) -> int:
-        """The line that all its shards begin; 0 if it has none."""
+        """The lineage that all recovered shards start, or 0 if there are no such shards."""
         return self.shards[0].line if self.shards else 0
 
     def check_within(self, agreed: RecoveryPlan) -> None:
-        """Raise if this plan loses more of some range than an earlier one, to which the operator has agreed."""
+        """Raise an error if this plan loses more of any range than the earlier plan that the operator confirmed."""
         by_id = {each.shard: each for each in agreed.shards}
         ranged = sorted([each for each in agreed.shards if each.end], key=lambda each: each.start)
         starts, ends = [each.start for each in ranged], [each.end for each in ranged]
@@ -215,10 +224,10 @@ class RecoveryPlan:
 
     @property
     def next_shards(self) -> tuple[ShardRecovery, ...]:
-        """The shards whose turn it is; the others need a new plan afterwards.
+        """The shards to recover next. The others need a new plan afterwards.
 
-        The system shard comes alone, because its log may change the map. A shard that is loaded waits for a survivor that may
-        create a replica of it. Every other one is loaded before a survivor cedes its range.
+        The system shard is recovered on its own, because its log may change the shard map. A shard that must be loaded waits
+        for any survivor that may create a replica of it. Otherwise, it is loaded before a survivor gives up its range.
         """
         if self.shards and self.shards[0].shard == SYSTEM_SHARD:
             return self.shards[:1]
@@ -232,7 +241,7 @@ class RecoveryPlan:
         return tuple([each for each in self.shards if each.shard not in waiting])
 
     def record(self, by: str, reason: str) -> dict[str, object]:
-        """The command for the system shard (channel `recover`). It comes before any other shard is recovered."""
+        """Return the system shard's `recover` command, which must be applied before any other shard is recovered."""
         shards = self.shards if self.unrecorded is None else (self.unrecorded, *self.shards)
         rows = [
             {
@@ -248,8 +257,9 @@ class RecoveryPlan:
         return {"by": by, "reason": reason, "lost": self.lost, "shards": rows, "dead": self.dead, **ceilings}
 
     def split_reports(self, decided: MapState) -> list[dict[str, object]]:
-        """The commands (channel `divided`) that follow the record. They put the unreported shards on the lost nodes. The upper
-        ones come first, so that each is split off the shard that `decided` names.
+        """Return the `divided` commands that follow `record` and add the unreported shards to the map, on the lost nodes.
+
+        Higher ranges come first, so that each is split off the shard that owns it in `decided`.
         """
         replicas = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
         starts = [each.start for each in decided.shards]

@@ -1,16 +1,16 @@
-"""Decides which source serves which hash range, in a recovery and in a restore. Afterwards every hash has exactly one owner.
+"""Assigns a source to each hash range in a recovery or restore, so that every hash has exactly one owner.
 
-Sources are of different ages. A survivor may be from before a split whose child lives on, or from after a split whose child is
-lost. So the planner walks through the hashes from left to right. At each boundary it finds the shard that begins there, and
-gives it the first source that exists:
+Sources differ in age. A survivor may predate a split whose child is still alive, or postdate a split whose child is lost. The
+planner therefore scans the hash space from left to right. At each boundary, it finds the shard that starts there and assigns
+the first source that exists:
 
-    quorum      the shard needs nothing
-    its own     its replica, continued by the archive; or the archive alone, if that is newer and does not connect
-    ancestor    a survivor on the left or an archived history, whichever is newer, from before the split
-    nothing     it begins empty, if the operator agrees and no replica has its documents
+    quorum      the shard needs no recovery
+    its own     its replica, extended by the archive; or the archive alone, if that is newer and not contiguous with it
+    ancestor    a survivor to the left or an archived history from before the split, whichever is newer
+    nothing     the shard starts empty, if the operator agrees and no replica has its documents
 
-The range ends where its source ends, or where the next shard begins that survives or is in the map. A recovery also ends it
-where a newer archived history begins: that is a child whose split no source has.
+The range ends where its source ends, or at the start of the next shard that survives or is in the map. In a recovery, it also
+ends where a newer archived history starts, which indicates a child whose split no source has.
 
     map            |------ 1 ------|--- 2 ---|--- 3 ---|
     replicas       |------ 1, from before both splits -|       2 has its quorum, 3 has no replica
@@ -34,14 +34,15 @@ from cluster.shardmap.hashing import HASH_SPACE
 
 
 def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, adopts: bool) -> list[ShardRecovery]:
-    """The shards without a quorum, in the order of their ranges.
+    """Return the recoveries of the shards without a quorum, in hash order.
 
-    unused: the first id for shards whose own id is lost. only: see `plan_recovery`. adopts: whether to use archived
-    shards that neither a map nor a split announces. A restore has chosen among those already.
+    unused: the first ID to assign to shards whose own ID is lost.
+    only: see `plan_recovery`.
+    adopts: whether to use archived shards that appear in neither a map nor a split. A restore has already chosen among those.
 
-    Raises what `Sources.best` raises, NothingSurvives if an outdated replica has the newest copy of some range, InvalidRequest
-    if the plan needs more than a survivor's release can do, and StaleConfiguration while a shard with a quorum has yet to split
-    off a range without survivor.
+    Raises any error of `Sources.best`, NothingSurvives if a stale replica has the newest copy of a range, InvalidRequest if a
+    survivor's release cannot execute the plan, and StaleConfiguration while a shard with a quorum has yet to split off a range
+    that has no survivor.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
@@ -50,7 +51,7 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
         walk = _Walk(sources, unused, only, kept, adopts=adopts and sources.ceilings is not None)
         planned = walk.plan()
         endangered = list(_endangered_copies(sources, walk.owners, planned))
-        # The archive must give way to a survivor that can serve. Nothing else can save such a copy.
+        # The only way to save such a copy is to prefer a usable survivor over the archive.
         stranding = {
             shard
             for _, node, shard in endangered
@@ -74,9 +75,9 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
 def _endangered_copies(
     sources: Sources, owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[ShardId, ShardRecovery]
 ) -> Iterator[tuple[ShardId, NodeId, ShardId]]:
-    """Where a plan breaks the invariant: each shard without a replica, with the node and shard of a newer copy of its range.
+    """Yield the violations of the invariant: each shard without a replica, with the node and shard of a newer copy.
 
-    A shard's own replica has all that any ancestor had of its range. `Sources.best` compares that one with the archive.
+    A shard's own replica has everything that any ancestor had for its range. `Sources.best` compares it with the archive.
     """
     for child, at, _ in owners:
         order = planned.get(child)
@@ -92,7 +93,7 @@ def _endangered_copies(
 
 
 def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:
-    """The refusal to give up the newest copy of a range, in an outdated replica. A shard continues from one replica alone."""
+    """Return the error for a range whose newest copy is in a stale replica. A shard can continue from only one replica."""
     replicas = sources.replicas(shard)
     newer = [each for each in replicas if replicas[each].end < replicas[node].end]
     remedies = [] if sources.archived else ["Add --archive if there is one"]
@@ -110,7 +111,7 @@ def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardI
 
 
 def _check_covers(owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[ShardId, ShardRecovery]) -> None:
-    """Check the result of a walk: every hash has one owner, no id has two ranges, and each source has its whole range."""
+    """Assert that every hash has one owner, no ID has two ranges, and each source covers its whole range."""
     ranges = {shard: (start, end) for shard, start, end in owners}
     assert len(ranges) == len(owners), "no shard has two ranges"
     assert [0, *[end for _, _, end in owners]] == [*[start for _, start, _ in owners], HASH_SPACE], "the ranges are adjacent"
@@ -123,14 +124,17 @@ def _check_covers(owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[S
 
 
 def _without_ranges(sources: Sources, only: frozenset[ShardId]) -> list[ShardRecovery]:
-    """Nodes of release 0.2 do not report ranges. Each shard is planned alone then."""
+    """Plan each shard independently, because nodes on release 0.2 do not report hash ranges."""
     shards = sorted((only or {*sources.holders, *sources.held}) - {SYSTEM_SHARD})
     found = [sources.best(shard, 0) or sources.empty(shard, 0) for shard in shards if not sources.has_quorum(shard)]
     return [replace(each, end=0) for each in found]
 
 
 class _Walk:
-    """One pass over all hashes. kept: shards whose survivor the archive must not replace."""
+    """One left-to-right pass over the hash space that assigns each range its recovery source.
+
+    kept: the shards whose surviving replica must not be replaced by the archive.
+    """
 
     def __init__(
         self, sources: Sources, unused: ShardId, only: frozenset[ShardId], kept: set[ShardId], *, adopts: bool
@@ -152,11 +156,11 @@ class _Walk:
         self._archived = [*sorted({each.start for each in by_age if each.complete}), HASH_SPACE]
         self._planned: dict[ShardId, ShardRecovery] = {}
         self._reaching: list[tuple[ShardId, int]] = []
-        """The survivors on the left, each with the end of its range as it has it."""
+        """The survivors to the left that extend past the current hash, each with the end of the range that it holds."""
         self._furthest: tuple[int, ShardId] = 0, SYSTEM_SHARD
-        """The highest end of a range among the shards on the left that have a quorum, and that shard."""
+        """The highest range end among the shards to the left that have a quorum, and the shard that has it."""
         self.owners: list[tuple[ShardId, int, int]] = []
-        """All ranges so far, each with its shard."""
+        """The (shard, start, end) of all ranges so far."""
 
     def plan(self) -> dict[ShardId, ShardRecovery]:
         at = 0
@@ -170,7 +174,7 @@ class _Walk:
         return self._planned
 
     def _skip(self, shard: ShardId, at: int) -> int:
-        """Pass a shard that has its quorum. Returns where the next one begins that may need a source."""
+        """Skip a shard that has a quorum. Returns the start of the next range that may need a source."""
         self._cede(shard, at, creates=False)
         replicas = self._sources.replicas(shard).values()
         fork = max(replicas, key=lambda replica: replica.newness).recovered
@@ -178,16 +182,16 @@ class _Walk:
         # A replica that has not applied a split yet creates the child when it does.
         end = min(max(replica.end for replica in replicas if replica.recovered == fork), _next(self._held, at))
         if end not in self._firm and not self._sources.is_accounted_for(shard):
-            return _next(self._firm, end)  # the silent voter may have the child
+            return _next(self._firm, end)  # the unresponsive voter may have the child
         return end
 
     def _recover(self, shard: ShardId, at: int) -> int:
-        """Plan a shard without a quorum. Returns where its range ends."""
+        """Plan the recovery of a shard without a quorum. Returns the end of its range."""
         sources, limit = self._sources, _next(self._firm, at)
         is_known = shard in sources.reported or sources.replicas(shard)
         follows_named = bool(self.owners) and self.owners[-1][0] in self._planned and not is_known
         ancestors = [each for _, each in sources.replicas_at[at]]
-        ancestors += [each.shard for _, each in sources.stranded if each.start <= at < each.end]  # their next reserve erases it
+        ancestors += [each.shard for _, each in sources.stranded if each.start <= at < each.end]  # a new reserve would erase it
         is_affected = follows_named or any(each in self._planned for each in ancestors)
         if self._only and shard not in self._only and not is_affected:
             return limit
@@ -214,9 +218,9 @@ class _Walk:
         return end
 
     def _until_newer(self, found: ShardRecovery, end: int) -> int:
-        """The first hash before `end` at which the archive has a newer source than `found`; otherwise `end`.
+        """Return the first hash before `end` at which the archive has a newer source than `found`, or else `end`.
 
-        A child that an earlier recovery has abandoned is in an older line than its parent, so it is not newer.
+        A child that an earlier recovery abandoned is in an older lineage than its parent, so it does not count as newer.
         """
         at = found.start
         while (at := _next(self._archived, at)) < end:
@@ -225,7 +229,7 @@ class _Walk:
         return end
 
     def _cede(self, child: ShardId, at: int, *, creates: bool) -> None:
-        """The survivors that reach beyond a boundary give up the hashes from there. The nearest one may create the child."""
+        """Make the survivors that extend past `at` give up the hashes from there. The nearest one may create the child."""
         for shard, _ in self._reaching:
             cession = Cession(at, child, creates and shard == self._reaching[-1][0])
             self._planned[shard] = replace(self._planned[shard], cessions=(cession, *self._planned[shard].cessions))

@@ -23,24 +23,24 @@ from cluster.placement.surveys import (
 from cluster.raft.lineage import next_line
 
 IDS_SKIPPED = 1_000_000
-"""The lost majority may have used further replica ids, so the id of a recovered replica is the next multiple of this."""
+"""The lost majority may have used more replica IDs, so a recovered replica's ID is the next multiple of this."""
 TERMS_SKIPPED = 1_000_000
-"""The same for terms."""
+"""The number of terms that a recovery skips, because the lost majority may have used more terms."""
 Item = TypeVar("Item")
 
 
 def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoing: Sequence[NodeId | None] = ()) -> bool:
-    """Whether these nodes have a majority of the voters, and of the outgoing ones in a joint configuration."""
+    """Return whether `there` includes a majority of the voters, and also of the outgoing voters in joint consensus."""
     return all(2 * len(there.intersection(half)) > len(half) for half in (voters, outgoing) if half)
 
 
 def skips_terms(earlier: Term, later: Term) -> bool:
-    """Whether a recovery lies between two terms of a shard. Nothing else skips so many."""
+    """Return whether a recovery lies between two terms of a shard. Nothing else skips that many terms."""
     return later - earlier > TERMS_SKIPPED // 2
 
 
 class _ByHash(Generic[Item]):
-    """Finds the items whose ranges contain a hash. Each is given with its start and its end."""
+    """An interval index that finds the items whose hash ranges contain a given hash. It is built from (start, end, item)."""
 
     def __init__(self, items: Sequence[tuple[int, int, Item]]) -> None:
         self._bounds = sorted({0, *[bound for start, end, _ in items for bound in (start, end)]})
@@ -57,13 +57,16 @@ class _ByHash(Generic[Item]):
 
 
 class Sources:
-    """Everything that the survivors and the archive have, by shard.
+    """The surviving replicas and archived histories of all shards, from which a quorum recovery chooses each shard's source.
 
-    holders: the nodes of each shard, by the newest map. starts: the first hash of each shard that a survivor knows of.
-    reported: the shards in the map of the system shard. ceilings: of all survivors; None if one has a release before 0.4.
-    replicas_at: by hash, the node and shard of each replica that has its documents. archived_at: the same for the complete
-    histories. line: the one that recovered shards begin; 0 to choose it by `wall_ms`.
-    stranded: the reserves that are no sources, each with its node.
+    holders: the nodes of each shard, according to the newest shard map.
+    starts: the first hash of each shard that a survivor knows of.
+    reported: the shards in the system shard's map.
+    ceilings: the maximum over all survivors, or None if one runs a release before 0.4.
+    replicas_at: for each hash, the node and shard of every replica that covers it.
+    archived_at: for each hash, the complete archived histories that cover it.
+    line: the log lineage that recovered shards start, or 0 to derive it from `wall_ms`.
+    stranded: the reserves that cannot be sources, each with its node.
     """
 
     def __init__(
@@ -106,12 +109,12 @@ class Sources:
 
     @property
     def held(self) -> Iterable[ShardId]:
-        """The shards of which a replica survives."""
+        """The shards that have a surviving replica."""
         return self._replicas.keys()
 
     @property
     def shard_ids(self) -> set[ShardId]:
-        """Every id that is known to have been given out."""
+        """All shard IDs that are known to have been allocated."""
         return {*self.holders, *self.starts, *self._replicas, *self.archived}
 
     def replicas(self, shard: ShardId) -> Mapping[NodeId, SurvivingReplica]:
@@ -119,7 +122,7 @@ class Sources:
         return self._replicas.get(shard, {})
 
     def has_quorum(self, shard: ShardId) -> bool:
-        """Whether the surviving replicas are a majority. Raises LossIncomplete if that needs one that has stopped voting."""
+        """Return whether the surviving replicas form a quorum. Raises LossIncomplete if it needs one that stopped voting."""
         replicas = self.replicas(shard)
         voting = _attached(replicas)
         if not _is_majority(voting, replicas):
@@ -131,16 +134,16 @@ class Sources:
         return True
 
     def is_accounted_for(self, shard: ShardId) -> bool:
-        """Whether every voter of a shard answers or is lost."""
+        """Return whether every voter of a shard either responds or is declared lost."""
         return not self._unnamed(shard)
 
     def can_spare(self, nodes: Collection[NodeId]) -> bool:
-        """Whether a recovery is possible without these survivors. It needs a node, and a copy of the system shard."""
+        """Return whether a recovery is possible without these survivors. It needs one node and a copy of the system shard."""
         is_archived = any(each.complete for each in self.archived.get(SYSTEM_SHARD, ()))
         return bool((self._there if is_archived else frozenset(self.replicas(SYSTEM_SHARD))).difference(nodes))
 
     def stopping(self, nodes: Collection[NodeId]) -> str:
-        """The advice to continue without these survivors."""
+        """Return the instructions for recovering without these survivors."""
         return f"stop {','.join(sorted(nodes))} and run: moot shards recover --lost {','.join(sorted({*self._lost, *nodes}))}"
 
     def _voters(self, shard: ShardId) -> tuple[NodeId, ...]:
@@ -148,14 +151,19 @@ class Sources:
         return self.holders.get(shard, ()) if newest is None else tuple(sorted({*newest.voters, *newest.outgoing}))
 
     def _unnamed(self, shard: ShardId) -> list[NodeId]:
-        """A survivor may be from before a move, so the voters in the map count too."""
+        """Return the voters that neither respond nor are declared lost.
+
+        A survivor may predate a move, so the map counts too.
+        """
         return sorted({*self._voters(shard), *self.holders.get(shard, ())} - self._there - self._lost)
 
     def best(self, shard: ShardId, start: int, *, loads: bool = True) -> ShardRecovery | None:
-        """The newest history of a shard without a quorum; None if it has none. Its `end` is as far as that history reaches.
+        """Return the recovery from the newest source of a shard without a quorum, or None. Its `end` is that of the source.
 
-        loads: whether the archive may replace the survivor. Raises LossIncomplete if a silent voter was not named as lost, and
-        NothingSurvives if the only survivors are damaged, or if one that has more than the source needs a restart.
+        loads: whether the archive may replace the survivor.
+
+        Raises LossIncomplete if an unresponsive voter was not declared lost. Raises NothingSurvives if all survivors are
+        corrupt, or if one that has more than the source needs a restart.
         """
         if missing := self._unnamed(shard):
             names, them = ", ".join(missing), "it" if len(missing) == 1 else "them"
@@ -190,7 +198,7 @@ class Sources:
         return None
 
     def _accounted_for(self, order: ShardRecovery) -> ShardRecovery:
-        """The order with a caution for each replica that has more than the source, and is erased.
+        """Return `order` with a warning for each replica that has more than the source and will be deleted.
 
         Raises NothingSurvives instead if a restart may make that replica the source, or if the archive would replace it.
         """
@@ -215,15 +223,17 @@ class Sources:
         return order
 
     def _with_majority_state(self, found: ShardRecovery, *, loads: bool) -> ShardRecovery:
-        """Replace a survivor that may have an outvoted state, or have run an isolated command, by a history without that
-        fault, if that loses no entry. Otherwise add a caution. The survivor may refuse any heal that it has yet to apply.
+        """Replace a survivor that may have an outvoted state, or have run an isolated command, with an unaffected history.
+
+        If that would lose entries, add a warning instead. Any `heal` command that the survivor has yet to apply counts as a
+        doubt, because the survivor may reject it.
         """
         survivor = self.replicas(found.shard)[found.source]
         own = [each for each in self.archived.get(found.shard, ()) if (each.start, each.line) == (found.start, survivor.line)]
         unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.extent.index]
         overruled = [] if survivor.loaded else list(self._overruled(found.source, found.start, survivor.end))
         doubts = {*survivor.outvoted, *unapplied, *[each.command for shard, each in overruled if shard == found.shard]}
-        inherited = {each.command for shard, each in overruled if shard != found.shard}  # every complete history obeys these
+        inherited = {each.command for shard, each in overruled if shard != found.shard}  # any complete history honors these
         if not doubts and not inherited:
             return found
         whole = [each for each in own if loads and each.complete and each.last_index >= found.extent.index]
@@ -231,12 +241,12 @@ class Sources:
         history = max([each for each in whole if all(map(each.repairs, doubts))], key=lambda each: each.newness, default=None)
         if history is None:
             return _warned_of_outvoted(found, doubts | inherited)
-        # On the same node, or the next plan could prefer the survivor again.
+        # Use the same node, or the next plan could prefer the survivor again.
         order = replace(self._order(found.shard, found.source), start=found.start)
         return self._replacing(replace(order, caution=found.caution), history)
 
     def _overruled(self, node: NodeId, start: int, end: int) -> Iterator[tuple[ShardId, UnsafeIsolation]]:
-        """The isolated commands that a node may have run on documents of this range, each with the shard that logged it."""
+        """Yield the isolated commands that a node may have run in this hash range, each with the shard that logged it."""
         for shard, line, isolation in self._isolations:
             replica = self.replicas(shard).get(node)
             if replica is None or replica.line != line or replica.loaded:
@@ -245,9 +255,9 @@ class Sources:
                 yield shard, isolation
 
     def _histories(self, shard: ShardId, start: int) -> list[ArchivedHistory]:
-        """The archived histories of a shard. Without a complete one and a survivor, also the newest of an ancestor."""
+        """Return a shard's archived histories, plus an ancestor's newest if it has neither a complete one nor a survivor."""
         own = [each for each in self.archived.get(shard, ()) if each.start == start]
-        # A loaded base may still lack the ancestor's entries.
+        # A loaded base may still be missing the ancestor's entries.
         if shard == SYSTEM_SHARD or self._survives(shard) or any(each.complete for each in own):
             return own
         return own + sorted(self.archived_at[start], key=lambda each: each.recency)[-1:]
@@ -256,7 +266,7 @@ class Sources:
         return not all(each.loaded for each in self.replicas(shard).values())
 
     def _replacing(self, order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
-        """The order with a complete history as its source, in place of all replicas."""
+        """Return `order` with a complete archived history as its source, replacing all replicas."""
         order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
         ancestors = [self.replicas(shard)[node] for node, shard in self.replicas_at[order.start]]
         order = replace(order, has_replica=self._survives(order.shard) or not all(each.loaded for each in ancestors))
@@ -267,7 +277,7 @@ class Sources:
         return order.warned(f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}")
 
     def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:
-        """Names later entries that a history from the archive lacks; empty if there is no sign of any."""
+        """Return a warning if there are signs of later entries that the chosen archived history does not include."""
         if chosen.shard != shard:
             return f"the archive only has its documents in shard {chosen.shard}, from before the split"
         line, last = max((each.line, each.last_index) for each in others)
@@ -276,8 +286,10 @@ class Sources:
         return ""
 
     def empty(self, shard: ShardId, start: int) -> ShardRecovery:
-        """A shard that begins without documents, on the node that gets the fewest. A node that has a replica with hashes of the
-        shard comes last: it can only take the new replica in place of that one.
+        """Return a recovery that starts a shard empty, on the node that has been assigned the fewest so far.
+
+        A node with a replica that overlaps the shard's range is the last choice, because the new replica would have to replace
+        it.
         """
         owners = {node for node, _ in self.replicas_at[start]}
         others = owners.difference(self.replicas(shard))
@@ -328,7 +340,7 @@ class Sources:
             voters=voters,
             rebuilt=tuple([node for node in replicas if node != source]),
             line=self._line,
-            # The source may have an older configuration, whose other voters have moved on.
+            # The source may have an older configuration, whose other voters have since moved.
             vacated=tuple(sorted({node for node in own if node not in voting or node not in voters} - self._lost - {source})),
         )
 
@@ -342,7 +354,7 @@ def _newest_configured(replicas: Mapping[NodeId, SurvivingReplica]) -> Surviving
 
 
 def _is_majority(nodes: Iterable[NodeId], replicas: Mapping[NodeId, SurvivingReplica]) -> bool:
-    """Whether these nodes are a quorum by the newest configuration that the replicas have."""
+    """Return whether `nodes` form a quorum in the newest configuration that any of the replicas has."""
     newest = _newest_configured(replicas)
     return newest is not None and has_quorum(frozenset(nodes), newest.voters, newest.outgoing)
 
@@ -354,7 +366,7 @@ def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -
 
 
 def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None:
-    """The node with the newest log among those that can serve. A halted replica counts up to its halt, and comes second."""
+    """Return the node with the newest log among those that can serve. A halted replica counts up to its halt and loses ties."""
     newest = _newest_configured(replicas)
     voters = () if newest is None else newest.voters
 

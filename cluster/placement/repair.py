@@ -1,8 +1,8 @@
-"""Finds the repair that a shard needs, and orders the move for it.
+"""Finds the repair that a shard needs, and orders the corresponding move.
 
-Each rule looks at one shard alone, and the first rule that finds something decides. In this order: dead voters, missing voters,
-too many voters, voters that share a zone or a host, voters on decommissioning nodes. A repair follows from where the replicas
-are now, not from earlier plans. A learner that an earlier plan left behind is used if it helps, else removed.
+Each rule considers a single shard, and the first match wins. The order is: dead voters, missing voters, excess voters, voters
+that share a zone or host, and voters on decommissioning nodes. A repair depends on the current placement, not on earlier plans.
+A learner from an earlier plan is used if it helps, and removed otherwise.
 
 Invariant: after a repair, a majority of the shard's voters is alive.
 """
@@ -24,10 +24,11 @@ SYSTEM_VOTERS_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """A move that a shard needs.
+    """A replica move that a shard needs to restore its replication factor or its placement constraints.
 
-    leaving: the node whose replica goes, None to add a voter. adds_voter: whether a new voter is needed, on a node that is
-    chosen later. learner: a node that has a learner for it already.
+    leaving: the node whose replica is removed, or None to only add a voter.
+    adds_voter: whether a new voter is needed. Its node is chosen later.
+    learner: a node that already has a learner that can become that voter.
     """
 
     shard: ShardId
@@ -39,13 +40,15 @@ class Repair:
 
     @property
     def urgency(self) -> tuple[bool, Cause]:
-        """The sort key: moves that have begun keep their room, then the most urgent."""
+        """The sort key. Moves in progress come first so that they keep their slots, followed by the most urgent."""
         return self.learner is None, self.cause
 
 
 def find_repair(draft: Draft, shard: ShardId, report: ShardReport) -> Repair | None:
-    """The repair that a shard needs, or None. While a voter is away but not dead for long enough, the shard gets no other
-    repair, and `draft` explains why."""
+    """Return the repair that a shard needs, or None.
+
+    While a voter is down but still within its grace period, the shard gets no other repair, and `draft` records why.
+    """
     voters = report.voters
     if shard != SYSTEM_SHARD and draft.sound(voters):
         return None
@@ -57,33 +60,35 @@ def find_repair(draft: Draft, shard: ShardId, report: ShardReport) -> Repair | N
 
 
 def _voters_wanted(draft: Draft, shard: ShardId) -> tuple[int, int]:
-    """How many voters a shard should have, at least and at most: the replication factor. The system shard, on which everything
-    depends, has 3 to 5 even if the factor is lower."""
+    """Return the minimum and maximum number of voters for a shard, which both equal the replication factor.
+
+    The system shard, on which everything depends, has 3 to 5 voters even if the factor is lower.
+    """
     factor = draft.view.settings.replication_factor
     return (max(factor, SYSTEM_VOTERS_MIN), max(factor, SYSTEM_VOTERS_MAX)) if shard == SYSTEM_SHARD else (factor, factor)
 
 
 def _voters_possible(draft: Draft, shard: ShardId) -> int:
-    """How many voters a shard should have at least, as far as there are nodes that keep replicas."""
+    """Return the minimum number of voters for a shard, capped by the number of nodes that keep replicas."""
     keep = (Standing.ACTIVE, Standing.DRAINING)
     nodes = sum(node.standing in keep for node in draft.view.nodes.values())
     return max(1, min(_voters_wanted(draft, shard)[0], nodes))
 
 
 def _alive(draft: Draft, voters: tuple[NodeId, ...]) -> int:
-    """How many of these nodes are not away."""
+    """Return how many of these nodes are not considered dead or departed."""
     return sum(not draft.away(voter) for voter in voters)
 
 
 def order_repair(draft: Draft, repair: Repair) -> None:
-    """Order the move if there is room and a node for it; else explain what the shard waits for."""
+    """Order the move if a target node exists and the concurrency limits allow it. Otherwise, record why the shard waits."""
     report = draft.known[repair.shard]
     learner = repair.learner
     if not repair.adds_voter:
         _order(draft, repair, None)
         return
     useless = next(iter(report.learners), None) if learner is None else None
-    if useless is not None:  # it would occupy the room that this shard waits for
+    if useless is not None:  # it would occupy the slot that this shard is waiting for
         draft.move(repair.shard, useless, None, Cause.LEFT_OVER, "no move needs it")
         return
     if learner is None and draft.targets and not draft.room_anywhere():
@@ -103,7 +108,7 @@ def order_repair(draft: Draft, repair: Repair) -> None:
 
 
 def _order(draft: Draft, repair: Repair, learner: NodeId | None) -> None:
-    """Order the move. If the leaving replica leads, its leadership goes first."""
+    """Order the move. If the leaving replica is the leader, transfer its leadership first."""
     members = draft.known[repair.shard].status.members
     caught_up = all(member.lag <= draft.rules.catch_up_entries for member in members if member.node == learner)
     if (
@@ -116,15 +121,17 @@ def _order(draft: Draft, repair: Repair, learner: NodeId | None) -> None:
 
 
 def _enough_without(draft: Draft, repair: Repair, report: ShardReport) -> bool:
-    """Whether a shard has enough voters without the leaving one: as many as the replication factor. The system shard, which
-    should have more, needs these only while there are nodes for them."""
+    """Return whether a shard still meets its replication factor without the leaving voter.
+
+    The system shard needs its additional voters only while there are enough nodes for them.
+    """
     voters = report.voters
     enough = max(draft.view.settings.replication_factor, _voters_possible(draft, repair.shard))
     return len(voters) > enough and _safe(draft, voters, repair.leaving, None)
 
 
 def _order_new_replica(draft: Draft, repair: Repair, report: ShardReport, free: list[NodeId]) -> None:
-    """Order the move to the best node that has room."""
+    """Order the move to the best node that is below its limit on incoming replicas."""
     assert report.status.leader is not None
     joining = next((node for node in free if draft.room_at(node)), None)
     if joining is None:
@@ -137,7 +144,7 @@ def _order_new_replica(draft: Draft, repair: Repair, report: ShardReport, free: 
         draft.move(repair.shard, repair.leaving, joining, repair.cause, repair.why)
 
 
-# The rules, in their order
+# The rules, in order of priority
 
 
 def _dead(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
@@ -179,7 +186,7 @@ def _too_many(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[N
 
 
 def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bool, bool, tuple[int, int], bool, int, NodeId]:
-    """The sort key of voters when there are too many: the lowest is removed."""
+    """Return the sort key for choosing among excess voters. The lowest is removed."""
     view = draft.view.nodes.get(voter)
     active = view is not None and view.standing is not Standing.DECOMMISSIONING
     rest = draft.crowding(replaced(report.voters, voter, None))
@@ -196,7 +203,7 @@ def _crowded(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[No
         (
             (
                 draft.crowding(replaced(voters, leaving, joining)),
-                not draft.must_not_lead(leaving),  # or the leader might have to go, and nobody could take over
+                not draft.must_not_lead(leaving),  # otherwise the leader might have to leave with no eligible successor
                 -draft.replicas[leaving],
                 leaving,
             )
@@ -222,11 +229,11 @@ def _decommissioned(draft: Draft, shard: ShardId, report: ShardReport, voters: t
     return None
 
 
-# What the rules share
+# Helpers for the rules
 
 
 def _usable_learner(draft: Draft, report: ShardReport) -> NodeId | None:
-    """The node of a learner that a move can use: it may get replicas, or may be heard again soon."""
+    """Return the node of a learner that a move can use, because it is eligible for replicas or may soon be reachable again."""
     for learner in report.learners:
         view = draft.view.nodes.get(learner)
         if draft.takes_replicas(learner) or (
@@ -237,7 +244,7 @@ def _usable_learner(draft: Draft, report: ShardReport) -> NodeId | None:
 
 
 def _still_best(draft: Draft, report: ShardReport, repair: Repair, free: list[NodeId]) -> bool:
-    """Whether no other node would be less crowded than the one that has the learner already."""
+    """Return whether no other node would give a better co-location score than the one that already has the learner."""
     assert repair.learner is not None
     voters = report.voters
     crowding_now = draft.crowding(replaced(voters, repair.leaving, repair.learner))

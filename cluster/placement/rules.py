@@ -7,22 +7,21 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PlacementRules:
-    """Limits and times of the controller.
+    """The thresholds, concurrency limits and delays of the placement controller.
 
-    dead_after_ms: how long a node must be dead before its replicas are rebuilt elsewhere. Longer than a restart, because a
-        rebuild copies all data of the replica.
-    warm_up_ms, warm_up_share: after an election nothing is ordered until this time has passed or this share of the shards has
-        reported.
-    moves_in_max, moves_out_max: how many replicas a node receives at a time, and sends as a leader.
-    handovers_max: how many leaderships leave nodes at a time because they must.
-    balance_after_ms: nothing moves for balance until no node has changed for this long.
-    away_share_max: if a larger share of the nodes is away, nothing is ordered: this node is probably the one that is cut off.
-        Dead nodes that are decommissioned do not count.
-    catch_up_entries: a replica that lacks more entries gets no leadership.
-    split_bytes, split_documents: a shard with more is split.
-    split_load, split_load_after_ms: a shard is split when applying its commands took more than this share of a core for this
-        long.
-    splits_max: how many shards are split at a time. Each node with a replica copies half of the shard.
+    dead_after_ms: how long a node must be dead before its replicas are rebuilt elsewhere. It should exceed the duration of a
+    restart, because a rebuild copies all of a replica's data.
+    warm_up_ms, warm_up_share: after an election, no orders are issued until this time has passed or this fraction of the shards
+    has reported.
+    moves_in_max, moves_out_max: the number of replicas that a node may concurrently receive, and send as a leader.
+    handovers_max: the maximum number of concurrent mandatory leadership transfers.
+    balance_after_ms: how long all nodes must be stable before rebalancing starts.
+    away_share_max: if a larger fraction of the nodes appears dead, no orders are issued, because the controller itself is
+    probably partitioned. Dead nodes that are being decommissioned do not count.
+    catch_up_entries: the maximum lag of a replica that may receive leadership.
+    split_bytes, split_documents: a shard that exceeds either is split.
+    split_load, split_load_after_ms: a shard is split if apply uses more than this fraction of a core for this long.
+    splits_max: the maximum number of concurrent splits. In a split, each node with a replica copies half of the shard.
     """
 
     dead_after_ms: float = 300_000.0

@@ -1,9 +1,10 @@
-"""Decides which shards are split: those that are too large, or too busy for one leader.
+"""Decides which shards to split because they are too large, or too busy for one leader.
 
-Only shards that need no repair and are not moving are split, a few at a time. No rule here keeps a half from being split again
-at once: its leader measures it anew, and measures load for minutes before it reports it.
+Only shards that need no repair and are not moving are split, a few at a time. No cooldown is needed to keep a half from
+splitting again immediately: its leader measures it from scratch, and observes load for minutes before reporting it.
 
-Invariant: a shard that is being split, or will be, does not move for balance. The move would copy twice as much as necessary.
+Invariant: a shard that is splitting or about to split is not rebalanced, because the move would copy twice as much as
+necessary.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from cluster.shard.messages.placement import Weight
 
 
 def order_splits(draft: Draft, stable: list[ShardId]) -> None:
-    """Order splits as far as there is room, and explain the state of the other shards that need one.
+    """Order splits up to the concurrency limit, and record why the other shards that need one must wait.
 
     stable: the shards that need no repair and have no order.
     """
@@ -27,7 +28,7 @@ def order_splits(draft: Draft, stable: list[ShardId]) -> None:
         if shard in planned:
             split = planned[shard]
             draft.explain(shard, State.SPLITTING, f"shard {split.child} gets what is from {split.at:08x} on")
-    # The split of a shard without a leader cannot be done now. It does not hold up the others.
+    # A leaderless shard's split cannot progress, so it does not count against the limit.
     room = draft.rules.splits_max - sum(shard in draft.known for shard in planned)
     wanted = [(shard, found) for shard in stable if shard not in planned and (found := _needed_split(draft, shard)) is not None]
     for shard, (_, at, why) in sorted(wanted, key=lambda each: (-each[1][0], each[0])):
@@ -45,7 +46,7 @@ def order_splits(draft: Draft, stable: list[ShardId]) -> None:
 
 
 def _needed_split(draft: Draft, shard: ShardId) -> tuple[float, int, str] | None:
-    """How urgently, where and why a shard should be split; None when it should not."""
+    """Return the urgency, split point and reason if a shard should be split, or None."""
     weight = draft.known[shard].weight
     if weight is None or shard == SYSTEM_SHARD:
         return None
@@ -60,7 +61,7 @@ def _needed_split(draft: Draft, shard: ShardId) -> tuple[float, int, str] | None
 
 
 def is_busy(weight: Weight, rules: PlacementRules) -> bool:
-    """Whether a shard has more load than one shard should have."""
+    """Return whether a shard's load has reached the split threshold."""
     return rules.split_load > 0 and weight.load_permille >= 1000 * rules.split_load
 
 
@@ -69,7 +70,7 @@ def _busy(weight: Weight) -> str:
 
 
 def explain_busy(draft: Draft, shards: list[ShardId]) -> None:
-    """Explain for busy shards why they are not split."""
+    """Record why each overloaded shard is not being split."""
     for shard in shards:
         weight = draft.known[shard].weight
         if weight is None or shard in draft.explained or not is_busy(weight, draft.rules):

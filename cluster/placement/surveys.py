@@ -1,4 +1,4 @@
-"""What a recovery is planned from: the replicas that survive, and the histories that the archive has."""
+"""The input for planning a quorum recovery: the surviving replicas and the archived histories."""
 
 from __future__ import annotations
 
@@ -8,24 +8,25 @@ from dataclasses import dataclass
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
 NOWHERE = LogIndex(0)
-"""Stands for an entry that does not exist, such as the fork of a shard that was never recovered."""
+"""The placeholder for a nonexistent entry, such as the last recovery of a shard that was never recovered."""
 UNKNOWN_TERM = Term(1 << 62)
-"""Stands for the last term of an archived history if no object tells it. Such a history counts as the newest of its line."""
+"""The placeholder for an archived history's last term if no object records it. It sorts as the newest in its lineage."""
 Newness = tuple[int, Term, LogIndex]
-"""Orders logs: by their line (`cluster.raft.lineage`), and within it as elections do (paper 5.4.1)."""
+"""A sort key for logs: by lineage (`cluster.raft.lineage`), and then as in elections (Raft paper, section 5.4.1)."""
 Recency = tuple[int, int, LogIndex]
-"""Orders the sources of one hash that are in the logs of different shards: by line, first hash of the shard, and last index.
+"""A sort key for sources of one hash in the logs of different shards: by lineage, the shard's first hash, and last index.
 
-Parent and child use the same indexes after a split. But a child has all that its parent ever had of its hashes, and it begins
-at a higher hash.
+Parent and child use the same indexes after a split. However, a child has everything that its parent ever had for its hashes,
+and it starts at a higher hash.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """How far a copy of a shard reaches: its line, the term of its last entry, and the newest entry in its log or its records.
+    """The end of a copy of a shard: its log lineage, its last term, and the highest index in its log or checkpoints.
 
-    Every decision to erase a copy compares extents. What a copy is sure to keep can be less, and only informs the operator.
+    Every decision to delete a copy compares extents. The part of a copy that is certain to be kept can be smaller, and serves
+    only to inform the operator.
     """
 
     line: int
@@ -35,7 +36,10 @@ class Extent:
 
 @dataclass(frozen=True, slots=True)
 class Continuation:
-    """What takes the place of a range's replicas. Each node checks it against its own disk. See `ShardRecovery`."""
+    """A summary of the recovery source that replaces a hash range's replicas, which each node checks against its own disk.
+
+    See `ShardRecovery` for the fields.
+    """
 
     shard: ShardId
     start: int
@@ -47,7 +51,7 @@ class Continuation:
 
 @dataclass(frozen=True, slots=True)
 class LoggedSplit:
-    """After entry `index`, a log has no commands for the hashes from `at` on."""
+    """A split in a shard's log: after entry `index`, the log has no commands for the hashes from `at` onward."""
 
     at: int
     index: LogIndex
@@ -55,7 +59,7 @@ class LoggedSplit:
 
 @dataclass(frozen=True, slots=True)
 class DocumentEntry:
-    """An entry that concerns one document, which is named as SPACE/KEY."""
+    """A reference to a log entry that concerns one document, which is named as SPACE/KEY."""
 
     document: str
     index: LogIndex
@@ -63,7 +67,11 @@ class DocumentEntry:
 
 @dataclass(frozen=True, slots=True)
 class UnsafeIsolation:
-    """The isolation of a command that a replica may have run. hash: of its document. logged_at: the entry that isolates it."""
+    """A command that an operator isolated although some replica may already have run it.
+
+    hash: the key hash of its document.
+    logged_at: the index of the entry that isolates it.
+    """
 
     command: DocumentEntry
     hash: int
@@ -72,25 +80,26 @@ class UnsafeIsolation:
 
 @dataclass(frozen=True, slots=True)
 class SurvivingReplica:
-    """A replica on a node that answers.
+    """The state of a replica on a responsive node, as reported for planning a quorum recovery.
 
-    last_term, last_index: of the newest entry in its log. voters, outgoing: the nodes of its newest configuration, committed or
-        not.
-    highest: the highest replica id that the shard has used, as far as it knows. unwell: why it cannot serve; empty if it can.
-    recovered: the entry at which its shard was last recovered; 0 if it never was.
-    end: where its range ends; 0 if its node does not report that.
-    line: the line that its log is in; 0 if its node does not report that.
+    last_term, last_index: the term and index of the last entry in its log.
+    voters, outgoing: the nodes in its latest configuration, committed or not.
+    highest: the highest replica ID that it knows the shard to have used.
+    unwell: the reason why it cannot serve, or empty.
+    recovered: the index at which its shard was last recovered, or 0.
+    end: the end of its hash range, or 0 if its node does not report that.
+    line: the lineage of its log, or 0 if its node does not report that.
     silent: whether it has stopped voting until its node restarts.
-    halted_at: the entry with the command that has halted it, if nothing else is wrong with it; otherwise 0.
-    electing: whether it is the only voter, and is about to lead.
-    splits: those in its log that it has not applied.
-    applied: the last entry that its state contains.
-    outvoted: the documents in which it is not known to be repaired, each with the entry from which it differs. That
-        includes those of which it has run a command that its log isolates.
-    saved: an entry that some record contains. If records are ahead of the log, it is the newest such entry.
-    detached: whether it is no part of any quorum, because it has lost its log, is a reserve, or has no configuration yet.
-    needs_restart: whether it cannot serve for a reason that a restart of its node may remove.
-    damaged_through: the last stored entry, if those after `last_index` cannot be used because one is damaged; otherwise 0.
+    halted_at: the index of the command that halted it, if that is its only fault. Otherwise 0.
+    electing: whether it is the only voter and is about to become leader.
+    splits: the splits in its log that it has not applied.
+    applied: the last index that its state includes.
+    outvoted: the diverged documents that are not known to be repaired, each with the index from which it differs. This includes
+    documents on which it has run a command that its log isolates.
+    saved: an index that some checkpoint includes. If checkpoints are ahead of the log, it is the highest such index.
+    detached: whether it counts toward no quorum, because it lost its log, is a reserve, or has no configuration yet.
+    needs_restart: whether it cannot serve for a reason that restarting its node may fix.
+    damaged_through: the last stored index, if the entries after `last_index` are unusable because one is corrupt. Otherwise 0.
     loaded: whether an unfinished recovery has loaded it from the archive.
     """
 
@@ -127,13 +136,15 @@ class SurvivingReplica:
         return Extent(self.line, self.last_term, max(self.last_index, self.saved))
 
     def has_more_than(self, other: Extent) -> bool:
-        """Whether it may have a committed entry that another copy lacks: in its log, or only in its records."""
+        """Return whether its log or checkpoints may include a committed entry that another copy does not have."""
         committed = max(self.commit_index, self.applied, self.saved)
         return self.newness > (other.line, other.term, other.index) or (self.line, committed) > (other.line, other.index)
 
     def may_have_run(self, isolation: UnsafeIsolation) -> bool:
-        """Whether it may have run a command that was isolated in its line. After a restart, records can be newer than
-        `applied`. A replica that has applied the isolation has checked itself.
+        """Return whether it may have run a command that was isolated in its lineage.
+
+        After a restart, checkpoints can be newer than `applied`. A replica that has applied the isolation has already checked
+        itself.
         """
         reached = self.halted_at - 1 if self.halted_at else self.last_index
         return isolation.command.index <= reached and self.applied < isolation.logged_at
@@ -141,8 +152,11 @@ class SurvivingReplica:
 
 @dataclass(frozen=True, slots=True)
 class StrandedReserve:
-    """The hashes from `start` to `end` that a node has only in a reserve from before a split of `shard`. The node has rebuilt
-    that shard, and continues it from the new replica, so no recovery can use them. line, last_index: where the reserve ends.
+    """A hash range that a node has only in a reserve replica from before a split of `shard`, and that no recovery can use.
+
+    The node has rebuilt that shard, and a recovery continues from the new replica instead.
+
+    line, last_index: the lineage and last index of the reserve's log.
     """
 
     shard: ShardId
@@ -154,7 +168,10 @@ class StrandedReserve:
 
 @dataclass(frozen=True, slots=True)
 class ShardStart:
-    """Where the range of a shard begins. reported: whether the map of the system shard shows it."""
+    """The first hash of a shard's range, as known to a surviving node.
+
+    reported: whether the shard is in the system shard's map.
+    """
 
     shard: ShardId
     start: int
@@ -163,8 +180,9 @@ class ShardStart:
 
 @dataclass(frozen=True, slots=True)
 class Ceilings:
-    """The highest numbers that a node has seen of any shard, also of replicas that it no longer holds. A recovery continues
-    above them. version: of the cluster's decisions.
+    """The highest replica ID, term and metadata version that a node has seen. A quorum recovery continues above them.
+
+    They cover all shards, including those of which the node no longer has a replica.
     """
 
     replica: ReplicaId
@@ -174,17 +192,19 @@ class Ceilings:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The report of one node about itself and the nodes that are said to be lost.
+    """One node's input to a quorum recovery: its replicas, its shard map, and its view of the nodes that are declared lost.
 
-    heard: those that it believes alive. known: those that it knows. barred: all nodes whose messages it refuses.
-    removed: all nodes that the system shard has removed, as far as this node knows.
-    holders: the nodes of every shard, by its shard map of `map_version`.
-    recorded: the entry at which the system shard was last recovered, according to its own record.
-    starts: of the shards that it holds, routes to, or knows a plan for.
-    ceilings: None for a node before release 0.4, which can only continue a shard as its replica has it.
-    peers: the other nodes that belong to the cluster, as far as it knows; empty before release 0.4.
-    agreed: by shard, the last plan that it has accepted since it last barred a node.
-    stranded: the parts of its reserves that `replicas` does not show.
+    heard: the nodes declared lost that it considers alive.
+    known: the nodes declared lost that it knows of.
+    barred: all nodes that it has fenced.
+    removed: all nodes that it knows the system shard to have removed.
+    holders: the nodes of every shard, according to its shard map of `map_version`.
+    recorded: the index of the system shard's last recovery, according to the cluster metadata.
+    starts: the range starts of the shards that it hosts, routes to, or knows to be planned.
+    ceilings: None for a node before release 0.4, which can continue a shard only with its replica's existing state and range.
+    peers: the other cluster members that it knows of. Empty before release 0.4.
+    agreed: for each shard, the last plan that it has accepted since it last fenced a node.
+    stranded: the hash ranges of its reserves that `replicas` does not cover.
     """
 
     node: NodeId
@@ -205,14 +225,17 @@ class Survey:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedHistory:
-    """A history of a shard in the archive, up to some entry of one line.
+    """A shard's archived state and log up to some entry of one lineage, as a candidate source for a recovery or restore.
 
-    start, end: the range of the shard after the last entry. first_index: the archive has every entry from here to `last_index`.
-    time_ms: of the last entry, in Unix milliseconds. complete: whether the archive alone can rebuild the shard. Otherwise the
-    entries can only continue a survivor's log. splits: those among these entries.
-    point: its base contains the entries up to here. heals: those among its entries, and those of its line in its base.
-    isolations: the unsafe ones in its line. No base contains the effects of these commands.
-    terms: each term in its line, with its first and its last entry. Empty for a complete history.
+    start, end: the shard's hash range after the last entry.
+    first_index: the archive has every entry from this index to `last_index`.
+    time_ms: the timestamp of the last entry, in Unix milliseconds.
+    complete: whether the archive alone can rebuild the shard. Otherwise, the entries can only extend a survivor's log.
+    splits: the splits among these entries.
+    point: the last index that its base backup includes.
+    heals: the `heal` commands among its entries, and those of its lineage that its base includes.
+    isolations: the unsafe isolations in its lineage. No base includes the effects of these commands.
+    terms: each term of its lineage, with its first and last index. Empty for a complete history.
     """
 
     shard: ShardId
@@ -243,12 +266,13 @@ class ArchivedHistory:
         return Extent(self.line, self.last_term, self.last_index)
 
     def exceeds(self, replica: SurvivingReplica) -> bool:
-        """Whether it may have an entry that a replica lacks. The last term of an idle shard can be unknown."""
+        """Return whether it may have an entry that a replica does not. The last term of an idle shard can be unknown."""
         return self.newness > replica.newness and (self.line, self.last_index) > (replica.line, replica.commit_index)
 
     def repairs(self, outvoted: DocumentEntry) -> bool:
-        """Whether it gives the majority's state of a document that differs from this entry on. A replay obeys an isolation.
-        But only a base can follow a heal, because a heal carries no record.
+        """Return whether it yields the majority's state for a document that diverged at this entry.
+
+        Replay honors an isolation, but only a base can reflect a heal, because a `heal` command carries no checkpoint.
         """
         if any(each.command == outvoted and each.logged_at <= self.last_index for each in self.isolations):
             return True
@@ -256,7 +280,7 @@ class ArchivedHistory:
         return bool(healed) and outvoted.index <= max(healed) <= self.point
 
     def continues(self, replica: SurvivingReplica) -> bool:
-        """Whether the entries include the last one of a replica's log, or follow one that it knows to be committed."""
+        """Return whether its entries include the last one in a replica's log, or directly follow one known to be committed."""
         shares_last = any(
             term == replica.last_term and max(first, self.first_index) <= replica.last_index <= last
             for term, first, last in self.terms

@@ -1,10 +1,10 @@
-"""Estimates how long the running and queued moves will take, for operators.
+"""Estimates for operators how long the running and queued moves will take.
 
-Only moves that run, or wait for nothing but their turn, are counted. How long a shard waits until a node counts as dead, or
-until an operator acts, cannot be estimated.
+It counts only moves that are running or waiting for a free slot. The time until a node counts as dead, or until an operator
+acts, cannot be estimated.
 
-Invariant: the estimate rests on measured moves. There is none before the first move of this controller has finished, and none
-while a move takes so long that the finished ones say nothing about it.
+Invariant: the estimate is based on measured moves. There is none before this controller's first move has finished, or while a
+running move is an outlier.
 """
 
 from __future__ import annotations
@@ -15,20 +15,23 @@ from cluster.ids import ShardId
 from cluster.placement.plan import Move, Plan
 
 OUTLIER = 3.0
-"""A move that takes this many times the average is not comparable with the finished ones."""
+"""A move that takes more than this multiple of the average is an outlier."""
 
 
 @dataclass(slots=True)
 class MoveTimes:
-    """How long the moves of one controller take. begun_ms: when each running move began. took_ms: the sum of all finished
-    ones."""
+    """The durations of one placement controller's replica moves, used to estimate the time remaining.
+
+    begun_ms: the start time of each running move.
+    took_ms: the total duration of all finished moves.
+    """
 
     begun_ms: dict[ShardId, float] = field(default_factory=dict)
     finished: int = 0
     took_ms: float = 0.0
 
     def note(self, plan: Plan, now_ms: float) -> None:
-        """Take a new plan. A move that it does not order any more has finished."""
+        """Update the statistics from a new plan. A move that is no longer ordered counts as finished."""
         moving = {order.shard for order in plan.orders if isinstance(order, Move)}
         for shard in list(self.begun_ms):
             if shard not in moving:
@@ -38,7 +41,7 @@ class MoveTimes:
             self.begun_ms.setdefault(shard, now_ms)
 
     def remaining_ms(self, queued: int, now_ms: float) -> float | None:
-        """How long the running moves and the `queued` ones will take; None if that cannot be estimated."""
+        """Return the estimated time for the running moves and `queued` more, or None if there is no estimate."""
         if not self.finished or not self.begun_ms:
             return None
         average_ms = self.took_ms / self.finished

@@ -1,10 +1,10 @@
-"""Computes how many more nodes may fail before a shard loses its quorum, given the nodes that are away already.
+"""Computes how many more nodes can fail before a shard loses its quorum, given the nodes that are already down.
 
-A shard needs a majority of its voters. In a joint configuration it needs a majority of the old voters and one of the new. So a
-shard has one or two sets of nodes, and loses its quorum exactly when one set loses more nodes than it can spare. The failures
-considered are those of any nodes, and of everything in one zone or on one host.
+A shard needs a majority of its voters, and in joint consensus a majority of both the old and the new voters. It thus has one or
+two sets of nodes, and loses its quorum exactly when one set loses more nodes than it can spare. The failures considered are
+those of arbitrary nodes, and of a whole zone or host.
 
-The answers are exact, not estimates. They cost one look at each different set; thousands of shards have few different sets.
+The results are exact. Each distinct set is evaluated once, and thousands of shards share only a few sets.
 """
 
 from __future__ import annotations
@@ -15,15 +15,16 @@ from dataclasses import dataclass
 from cluster.ids import NodeId, ShardId
 
 Voters = tuple[frozenset[NodeId], ...]
-"""The nodes of a shard's voters; in a joint configuration also those of the old voters, as a second set."""
+"""The nodes of a shard's voters. In joint consensus, a second set holds those of the old voters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """What happens if a whole zone or host fails at once.
+    """The effect on shard quorums if a whole failure domain, a zone or a host, goes down.
 
-    failures_tolerated: how many nodes of this place may fail, whichever they are, without stopping a shard.
-    stops: the shards that lose their quorum with the whole place, sorted. why: the reason for the first of them.
+    failures_tolerated: the number of arbitrary nodes in this domain that can fail without stopping a shard.
+    stops: the shards that lose their quorum if the whole domain fails, sorted.
+    why: the explanation for the first of them.
     """
 
     place: str
@@ -34,9 +35,9 @@ class Loss:
 
 
 class Tolerance:
-    """The fault tolerance of a cluster now. shards: all of them with their voters. alive: the nodes that answer.
+    """Computes a cluster's current fault tolerance from the voters of its shards and the set of live nodes.
 
-    A shard that has lost its quorum already can lose nothing more, so it is in `stopped` only.
+    A shard that has already lost its quorum appears only in `stopped`.
     """
 
     def __init__(self, shards: Iterable[tuple[ShardId, Voters]], alive: Iterable[NodeId]) -> None:
@@ -47,20 +48,20 @@ class Tolerance:
         self.stopped = tuple(
             sorted(shard for voters, held in self._shards.items() if self._spare(voters) < 0 for shard in held)
         )
-        """The shards that have no quorum now."""
+        """The shards that currently have no quorum."""
 
     @property
     def failures(self) -> int:
-        """How many more nodes may fail, whichever they are, before a shard loses its quorum; 0 if one has none now."""
+        """The number of arbitrary nodes that can still fail before a shard loses its quorum, or 0 if one already has."""
         return max(0, min(map(self._spare, self._shards), default=0))
 
     @property
     def copies(self) -> int:
-        """How many copies there are at least of everything, on voters that are alive."""
+        """The smallest number of live voters of any shard."""
         return min((len(each & self._alive) for voters in self._shards for each in voters), default=0)
 
     def without(self, nodes: Iterable[NodeId]) -> dict[ShardId, str]:
-        """The shards that would lose their quorum if all these nodes failed at once, each with the reason for operators."""
+        """Return the shards that would lose their quorum if all of `nodes` failed, each with an explanation for operators."""
         gone = frozenset(nodes) & self._alive
         found = {}
         for voters, shards in self._shards.items():
@@ -71,8 +72,7 @@ class Tolerance:
         return dict(sorted(found.items()))
 
     def places(self, places: Mapping[NodeId, str]) -> list[Loss]:
-        """What the loss of each place would mean, sorted by name. places: the zone or host of each node, empty if it has
-        none."""
+        """Return the effect of losing each failure domain, sorted by name. `places` maps nodes to zones or hosts, or to ""."""
         nodes: dict[str, list[NodeId]] = {}
         for node, place in sorted(places.items()):
             if place:
@@ -91,7 +91,7 @@ class Tolerance:
 
 
 def _spare(voters: frozenset[NodeId], alive: frozenset[NodeId]) -> int:
-    """How many more of these voters may fail; below 0 when they have no majority now."""
+    """Return how many more of these voters can fail. The result is negative if they already have no majority."""
     return len(voters & alive) - (len(voters) // 2 + 1)
 
 

@@ -1,6 +1,6 @@
-"""The input of the placement controller: the state of every node, and the last report of every shard's leader.
+"""The placement controller's input: the state of every node, and the latest report from every shard's leader.
 
-A shard without a report is unknown: `ClusterView.shards` has None for it, never an empty report.
+A shard without a report is unknown: `ClusterView.shards` maps it to None, never to an empty report.
 """
 
 from __future__ import annotations
@@ -19,28 +19,33 @@ from cluster.shardmap.nodes import PlacementSettings, Standing
 
 
 class Liveness(enum.IntEnum):
-    """The liveness of a node, as gossip sees it. The numbers are sent to other nodes and appear in --json; they never
-    change."""
+    """A node's liveness according to gossip.
+
+    The values are sent to other nodes and appear in --json output, so they must not change.
+    """
 
     ALIVE = 1
     SUSPECT = 2
     DEAD = 3
     LEFT = 4
-    """It left the cluster in order."""
+    """The node left the cluster gracefully."""
     UNKNOWN = 5
-    """It has not been heard yet."""
+    """There has been no contact with the node yet."""
 
     @property
     def away(self) -> bool:
-        """Whether the node is believed dead or has left."""
+        """Whether the node is considered dead or has left."""
         return self in (Liveness.DEAD, Liveness.LEFT)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeView:
-    """One node. since_ms: when its liveness last changed. zone, host: its labels, empty if it has none. full: its disk has too
-    little room left for commands. clock_ahead_ms: how far its clock is ahead of the controller's; None if that is unknown, and
-    while all clocks agree.
+    """The placement controller's view of one node.
+
+    since_ms: when its liveness last changed.
+    zone, host: its labels, or empty.
+    full: whether its disk is too full to accept commands.
+    clock_ahead_ms: how far its clock is ahead of the controller's. None if that is unknown or all clocks agree.
     """
 
     node: NodeId
@@ -54,12 +59,17 @@ class NodeView:
 
     @property
     def clock_differs(self) -> bool | None:
-        """Whether its clock is far from the controller's; None if that is unknown."""
+        """Whether its clock is far from the controller's, or None if that is unknown."""
         return None if self.clock_ahead_ms is None else abs(self.clock_ahead_ms) > CLOCK_OFF_MS_MAX
 
 
 class Place(NamedTuple):
-    """Where a shard is. Thousands of shards have few different places. members: the nodes of all its replicas."""
+    """The nodes of a shard's leader, voters and members.
+
+    Thousands of shards share a few distinct values, so the placement controller evaluates them in groups.
+
+    members: the nodes of all replicas, including learners.
+    """
 
     leader: NodeId | None
     voters: tuple[NodeId, ...]
@@ -68,13 +78,16 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ShardReport:
-    """The last report of a shard's leader.
+    """The latest report from a shard's leader to the placement controller.
 
-    held: why an operator or another part of the node is changing the replicas now; empty if nobody is. weight: None if it is
-    small, or not measured yet.
+    held: the reason why an operator or another component currently controls the shard's replicas, or empty.
+    weight: the shard's size and load, or None if it is small or has not been measured.
 
-    What plans ask of every shard is computed here, once for each report. place: where it is. lag: how many entries the member
-    lacks that lacks most. stable: whether neither its replicas nor its leader are being changed.
+    These fields are derived once per report, because every plan reads them:
+
+    place: the nodes of its leader and replicas.
+    lag: the largest lag of any member, in entries.
+    stable: whether neither a configuration change nor a leadership transfer is in progress.
     """
 
     status: ConfigurationStatus
@@ -109,14 +122,14 @@ class ShardReport:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """Everything that one step of the controller depends on.
+    """The state of the cluster from which the placement controller computes one plan.
 
-    term, led_since_ms: the term in which this node leads the system shard, and since when. wall_ms: Unix milliseconds, for the
-        end of maintenance.
-    nodes: all members of the cluster. shards: all shards of the map, None for those without a report.
-    unheard: for each observer, the nodes that it does not hear, and since when. Nothing is known of an observer that is
-        missing.
-    splits: planned splits.
+    term, led_since_ms: the term in which this node leads the system shard, and since when.
+    wall_ms: the time in Unix milliseconds, used to detect the end of maintenance.
+    nodes: all members of the cluster.
+    shards: all shards in the map, with None for those without a report.
+    unheard: for each observer, the nodes that it cannot reach and since when. An absent observer has not reported.
+    splits: the planned splits.
     """
 
     term: Term

@@ -190,7 +190,7 @@ class FileReconciler:
             yield
 
     def _release(self, hold: Hold, replica: ShardReplica | None) -> None:
-        """Release a hold, without shortening the grace period of a file whose replica has left or leaves before the next scan."""
+        """Release a hold, preserving the grace period of a file whose replica has left or leaves before the next scan."""
         if replica is None:  # its document may reference the file
             self._files.replica_left = True
         # A checkpoint reports the references that it drops, but split cleanup does not.
