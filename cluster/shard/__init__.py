@@ -1,35 +1,37 @@
-"""One replica of one shard: Raft and documents brought together. It has no clock, disk or socket: what it wants done goes into
-a `ReadyBuilder`, which the pump carries out.
+"""One replica of one shard, which combines a Raft group with the documents that it replicates.
+
+The package has no access to clocks, disks or sockets. It adds its writes and messages to a `ReadyBuilder`, and the node core
+performs them.
 
 Read in this order:
 
     replica              the replica: step, apply, housekeeping
-    applying             reads committed entries, has them applied, and stops at a fault
-    health               what can be wrong with a replica, what it may still do, and what ends it
-    halted               what a replica can tell about a command that has halted its shard
+    applying             the apply loop, which reads committed entries and stops at a fault
+    health               the fault conditions of a replica, and what each one forbids
+    halted               inspects and isolates a command that has halted its shard
     isolations           the isolated commands in the log, and promises not to run a command
     amnesia              the entries that a replica may have applied before a power loss
-    parking              a document whose command was interrupted lags behind, while the others go on
-    request_tracker               operations of clients, from their arrival until they are answered
-    refusals             answers to operations that do not run
-    slewed_clock         the time of the shard: it never goes back and never stands still
-    proposals/           commands on their way into the log
-    apply/               committed entries become document states, answers and history
-    reads/               reads, watches and what viewers are sent
-    model/               documents, log entries, deployments: the data that the others work on
-    persistence/         documents in memory and on disk, snapshots
-    messages/            what nodes send each other, and the `ReadyBuilder`
-    system/              shard 0, which decides for the whole cluster
-    assembly             opens a replica from what is on disk
-    members              where the replicas of the shard run
-    removal              a replica learns that it was removed, or that its log is lost
-    salvage              what is still usable of a replica whose log is damaged
-    leader_transfer      a leader that may not serve transfers leadership
-    compaction           how much of the log is kept
-    archived             how much of it is kept until an archive has it
-    split                the entry that splits a shard
-    size_estimate        counts what a shard holds, and finds its middle
-    divergence           finds and replaces documents that differ between replicas
-    pending_handlers     which handlers new code may not drop
-    held_values          which fields it may not drop unasked
+    parking              parks a document whose command was interrupted, while the others continue
+    request_tracker      tracks client operations from arrival to response
+    refusals             error responses to operations that are not executed
+    slewed_clock         the shard's time, which always advances
+    proposals/           validates, batches and proposes commands
+    apply/               turns committed entries into document states, responses and history
+    reads/               reads, watches and fan-out to viewers
+    model/               the shared data types: documents, log entries, deployments
+    persistence/         the document cache, checkpoints and snapshots
+    messages/            messages between nodes, and the `ReadyBuilder`
+    system/              shard 0, which stores the cluster metadata
+    assembly             opens a replica from storage
+    members              maps the shard's replicas to their nodes
+    removal              detects that a replica was removed or has lost its log
+    salvage              recovers the usable data of a replica whose log is corrupt
+    leader_transfer      transfers leadership away from a leader that cannot serve
+    compaction           log retention for lagging followers
+    archived             archiving progress, and log retention for the archive
+    split                applies the entry that splits a shard
+    size_estimate        measures a shard and finds its split point
+    divergence           finds and repairs documents that differ between replicas
+    pending_handlers     finds the handlers that new code must keep
+    held_values          finds the fields whose removal would lose data
 """

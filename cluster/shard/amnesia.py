@@ -1,11 +1,11 @@
-"""The entries that a replica may have applied before a power loss, although its storage does not show it.
+"""Tracks the entries that a replica may have applied before a power loss, even though its storage has no trace of them.
 
-A replica answers a command before its history is synced, and may even apply entries that its own disk does not have yet. But
-it applies only committed entries. So after a power loss it suspects all entries until a leader gives it a bound on those that
-were committed before. The bound is stored with the next write to the log, and never needs a sync: without it, the replica waits
-for a new one.
+A replica responds to a command before its history is synced, and may even apply entries that are not yet on its own disk.
+However, it applies only committed entries. After a power loss, it therefore assumes that it may have applied any entry, until a
+leader provides an upper bound on the entries that were committed before. The bound is stored with the next log write. It needs
+no sync, because a replica that loses it waits for a new one.
 
-Invariant: `may_have_applied` is true of every entry that the replica answered before the node's last power loss.
+Invariant: `may_have_applied` is true for every entry that the replica responded to before the node's last power loss.
 """
 
 from __future__ import annotations
@@ -24,7 +24,11 @@ from cluster.storage.records import RecordStore
 
 
 class AmnesiaNote(Struct, frozen=True, array_like=True):
-    """Before the boot `generation` of its node, the replica applied no entry after `bound`."""
+    """The stored upper bound on the entries that a replica applied before a power loss.
+
+    generation: the node's first boot generation after the power loss.
+    bound: the replica applied no later entry before that boot.
+    """
 
     generation: int
     bound: LogIndex
@@ -34,9 +38,11 @@ _decode_note = of_msgpack(AmnesiaNote, StorageDamaged, "the note of a power loss
 
 
 class Amnesia:
-    """Exists only on nodes that have had a power loss. generation: the first boot after the last one.
+    """One replica's upper bound on the entries that it applied before the node's last power loss.
 
-    Raises StorageDamaged if the stored note cannot be read.
+    It exists only on nodes that have lost power. Raises StorageDamaged if the stored bound is unreadable.
+
+    generation: the node's first boot generation after that power loss.
     """
 
     __slots__ = ("_bound", "_generation", "_records", "_stored")
@@ -54,19 +60,22 @@ class Amnesia:
         return self._bound is None or index <= self._bound
 
     def elected(self, raft: Raft) -> None:
-        """The replica has become the leader, so its log has all committed entries."""
+        """Use the last log index as the bound, because a newly elected leader has all committed entries."""
         if self._bound is None:
             self._bound = raft.last_index
 
     def followed(self, raft: Raft, message: AppendEntries) -> None:
-        """Raft has taken a leader's message. Its commit index covers earlier terms only if that entry is of its own term."""
+        """Use a leader's commit index as the bound, after Raft has processed the message.
+
+        The commit index covers all earlier terms only if the entry at that index is from the leader's own term.
+        """
         if self._bound is not None or message.commit != raft.commit_index:
             return
         if message.term == raft.term == raft.term_of(message.commit):
             self._bound = message.commit
 
     def log_changed(self, batch: Batch) -> None:
-        """Add a new bound to a batch that is written anyway."""
+        """Add the bound to a batch of log writes, unless it is already stored."""
         if not self._stored and self._bound is not None:
             self._stored = True
             body = msgspec.msgpack.encode(AmnesiaNote(self._generation, self._bound))

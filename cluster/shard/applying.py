@@ -1,7 +1,7 @@
-"""Reads a replica's committed entries, and gives each to the code that applies it: the applier, a split or an isolation.
+"""The apply loop, which reads committed entries and dispatches each to the applier, or to the code for splits or isolations.
 
-A fault stops apply before its entry. If it came within the entry, the replica returns to its stored records and replays the
-log, so no part of an entry is ever saved or read.
+A fault stops apply before the failing entry. If the entry was partly applied, the replica reloads its checkpoints and replays
+the log, so a partly applied entry is never stored or read.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 APPLY_READ_BYTES = 256 * 1024
-"""Log bytes read at a time for apply."""
+"""The number of log bytes that apply reads at a time."""
 
 
 def apply_committed(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
-    """Apply entries until there are none or `expired()`. Parked documents catch up first."""
+    """Apply committed entries until none remain or `expired()` is true. Parked documents catch up first."""
     if replica.cache.parked:
         _catch_up(replica, now_ms, turn, expired)
     while replica.apply_waits:
@@ -38,7 +38,7 @@ def apply_committed(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, ex
 
 
 def _catch_up(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
-    """Let parked documents apply what they lack, until `expired()`."""
+    """Apply the entries that parked documents have missed, until `expired()` is true."""
     for parked in replica.catching_up:
         try:
             parking.catch_up(replica, parked, replica.applier, now_ms, turn, expired)
@@ -50,14 +50,14 @@ def _catch_up(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired:
 
 
 def give_up(replica: ShardReplica, parked: Parked, now_ms: float, turn: ReadyBuilder) -> None:
-    """Halt at a command that another replica has applied, and that this one cannot finish."""
+    """Halt at a command that another replica has applied but this replica cannot finish."""
     _stop_at(replica, parked.command.entry, parking.giving_up(parked), now_ms, turn)
 
 
 def _stop_at(
     replica: ShardReplica, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
 ) -> None:
-    """A parked document cannot apply an entry that the others have passed. The whole replica returns to that entry."""
+    """Rewind the whole replica to an entry that a parked document cannot apply, although the other documents are past it."""
     replica.applied = LogIndex(index - 1)
     replica.cache.discard()
     replica.applier.within_entry = True
@@ -65,7 +65,7 @@ def _stop_at(
 
 
 def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> bool:
-    """Apply the entries of one read of the log. False when apply must stop for this turn."""
+    """Read one batch of entries and apply it. Return False if apply must stop for this turn."""
     first = LogIndex(replica.applied + 1)
     last = replica.raft.commit_index if replica.health.may_apply else replica.replay_to
     applied_before = replica.raft.applied_index
@@ -87,14 +87,14 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expire
             if replica.archive is not None and index > applied_before:
                 replica.archive.grew(index, len(payload))
             if replica.interval_changed:
-                return False  # no later entry may be answered before the pump has recorded the split
-            if expired() and index > replica.cache.written_through:  # skipping entries is cheaper than reading them again
+                return False  # the node core must record the split before any later entry is acknowledged
+            if expired() and index > replica.cache.written_through:  # skipping entries is cheaper than rereading them
                 return False
     return True
 
 
 def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
-    """False when the entry cannot be applied now; `health` says why."""
+    """Apply one entry. Return False if it cannot be applied now; `replica.health` has the reason."""
     proposed = replica.request_tracker.proposed_at(index, term)
     try:
         if payload[0] == SPLIT_MARK:
@@ -115,7 +115,7 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
     except (ApplyHalted, CodeMissing, StorageDamaged) as error:
         _stop_apply(replica, error, now_ms, turn)
         return False
-    turn.complete = len(turn.batch.operations)  # clients are answered, so the history must have the entry
+    turn.complete = len(turn.batch.operations)  # clients receive responses, so the history must include the entry
     for interrupted in replica.applier.interrupted:
         parking.park(replica, interrupted, turn)
     if proposed is not None:
@@ -125,19 +125,19 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
         replica.request_tracker.changed(live, turn)
         if replica.on_metadata is not None and live.id.key == SYSTEM_KEY:
             replica.on_metadata(live, turn)
-            turn.complete = len(turn.batch.operations)  # the node may have written for other shards
+            turn.complete = len(turn.batch.operations)  # the callback may have added writes for other shards
     return True
 
 
 def _look_ahead(
     replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder
 ) -> Mapping[int, Isolation]:
-    """The isolated commands of an entry. If the entry isolates an earlier command, check that this replica has not run it.
+    """Return the isolated commands of an entry, by offset.
 
-    Raises ApplyHalted or StorageDamaged.
+    If the entry isolates an earlier command, check that this replica has not run it. Raises ApplyHalted or StorageDamaged.
     """
     for isolation in isolations_in(payload):
-        # Behind a recovery or restore, all replicas descend from one state.
+        # After a recovery or restore, all replicas descend from the same state.
         if isolation.index < index and replica.raft.configuration.lineage.fork < index:
             discard_if_overruled(replica, isolation, turn)
         replica.isolations.newest = isolation
@@ -149,7 +149,7 @@ def _look_ahead(
 def _stop_apply(
     replica: ShardReplica, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
 ) -> None:
-    """The next entry cannot be applied."""
+    """Record why the next entry cannot be applied, and rewind if it was partly applied."""
     if isinstance(error, CodeMissing):
         replica.health = replica.health.after(HealthEvent.CODE_MISSING, error.message)
         replica.raft.apply_stalled()
@@ -168,7 +168,7 @@ def _stop_apply(
 
 
 def _rewind(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
-    """Return to the stored records and replay the log, as after a restart: the cache was discarded within an entry."""
+    """Replay the log from the checkpoints, as after a restart, because the cache was discarded in the middle of an entry."""
     replica.request_tracker.clock.raise_to(replica.applier.now_ms, now_ms)
     replica.request_tracker.stop_leading()
     replica.request_tracker.answer_all(turn)

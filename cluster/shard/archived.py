@@ -1,7 +1,7 @@
-"""How far a shard is in the archive, and the log that a replica keeps until it is.
+"""A shard's archiving progress, and the log that a replica retains until it is archived.
 
-Every replica cuts its own log. So the leader tells the others what has arrived in the archive, or a new leader could lack what
-is still to be shipped.
+Each replica truncates its own log. The leader therefore reports its progress to the followers; otherwise a new leader could be
+missing entries that have not been uploaded yet.
 """
 
 from __future__ import annotations
@@ -15,27 +15,30 @@ from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
 
 MARKS: Final = 16
-"""How many marks there are in the time for which they are kept."""
+"""The approximate number of marks per retention period."""
 Marks = tuple[tuple[int, LogIndex], ...]
-"""When each of some bases was begun, by the shard's time, and its point: by then the log was so far. The oldest comes first."""
+"""Pairs of shard time and log index, oldest first. Each records when a base backup started and how far the log had reached."""
 
 
 class Archived(Struct, frozen=True, array_like=True, order=True):
-    """line: the line of the shard that this is about (`cluster.raft.lineage`). through: all entries of that line up
-    to here have arrived, as far as there are any. base: the point of the newest complete base behind which no entry up to
-    `through` is missing; 0 if there is none. based_ms: when it was begun, by the shard's time. marks: see `Marks`; only where
-    documents leave the disks.
+    """The archiving progress of one shard, which the leader shares with its followers.
 
-    archive: the id of the archive that this is about (`cluster.archive.identity`); empty in what releases up to 0.3 noted.
-    files_checked: whether the shard's large files that count as archived are known to be in that archive. refills: how
-    often a leader has started over, because the store was another one or had lost objects.
-
-    base_folder, logs: the objects that an audit looks for (`cluster.core.archiving.audit`). The logs are the newest object with
-    entries after the base, an earlier one, and those between them that a rollback may have removed unnoticed.
-    healed: the last archived entry with a heal; no earlier base counts. gap: the archive lacks entries, and has no base after
-    them yet. logs_dropped: there were too many doubtful log objects for `logs`, so no audit can vouch for the base.
-    foreign: the id of the last archive found to hold another history of the shard (`cluster.core.archiving.ownership`).
-    days: the first log object with entries after the base, and the first of each later day. Audits look for them too.
+    line: the log lineage that this progress refers to (`cluster.raft.lineage`).
+    through: all existing entries of that lineage up to this index are archived.
+    base: the log index of the latest complete base after which no entry up to `through` is missing, or 0 if there is none.
+    based_ms: the shard time at which that base started.
+    marks: the times and indexes of earlier bases. Recorded only if cold documents are offloaded.
+    archive: the ID of the archive (`cluster.archive.identity`). Empty if stored by release 0.3 or earlier.
+    files_checked: whether the large files that count as archived are known to be in that archive.
+    refills: how many times a leader has started over because the object store was replaced or had lost objects.
+    base_folder: the location of the base, which audits check (`cluster.core.archiving.audit`).
+    logs: the log objects that audits check. These are the latest object with entries after the base, an earlier one, and any
+    objects between them that an undetected rollback may have removed.
+    healed: the last archived entry that contains a heal. Earlier bases do not count.
+    gap: whether entries are missing from the archive, with no base after them yet.
+    logs_dropped: whether there were too many unverified log objects for `logs`, so that no audit can verify the base.
+    foreign: the ID of the last archive found to hold a different history of the shard (`cluster.core.archiving.ownership`).
+    days: the first log object with entries after the base, and the first one of each later day. Audits check these too.
     """
 
     line: int = 0
@@ -56,21 +59,21 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
 
     @property
     def audited_logs(self) -> tuple[str, ...]:
-        """The log objects that an audit looks for."""
+        """The log objects that an audit checks."""
         return tuple(dict.fromkeys(self.days + self.logs))
 
     def continues(self, other: Archived) -> bool:
-        """Whether no leader has started over between `other` and this."""
+        """Whether no leader has started over between `other` and this value."""
         return (self.archive, self.refills, self.line) == (other.archive, other.refills, other.line)
 
     def supersedes(self, other: Archived) -> bool:
-        """Whether a follower that knows `other` is to take this from its leader."""
+        """Whether a follower that has `other` should adopt this value from its leader."""
         return (self.archive, self.refills) != (other.archive, other.refills) or self > other
 
 
 def marked(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:
-    """Add a mark, and drop those that say nothing of the last `keep_ms`, or little more than another one."""
-    marks = tuple([mark for mark in marks if mark[0] <= at_ms])  # clocks were ahead at the others
+    """Add a mark, and drop marks that are irrelevant to the last `keep_ms` or too close to another mark."""
+    marks = tuple([mark for mark in marks if mark[0] <= at_ms])  # later marks came from clocks that were ahead
     if len(marks) > 1 and marks[-1][0] - marks[-2][0] < keep_ms / MARKS:
         marks = marks[:-1]
     older = [mark for mark in marks if mark[0] <= at_ms - keep_ms]
@@ -78,15 +81,15 @@ def marked(marks: Marks, at_ms: int, index: LogIndex, keep_ms: float) -> Marks:
 
 
 def last_before(marks: Marks, before_ms: float) -> LogIndex:
-    """Up to which entry the log was at that time, at least; 0 if that is unknown."""
+    """Return an index that the log had reached by `before_ms`, or 0 if none is known."""
     return max([index for at_ms, index in marks if at_ms <= before_ms], default=LogIndex(0))
 
 
 def first_to_ship(through: LogIndex, cut: LogIndex, configuration: Configuration) -> LogIndex:
-    """The next entry for an archive that has those up to `through`, from a log that begins after `cut`.
+    """Return the next entry to upload, given an archive that ends at `through` and a log that starts after `cut`.
 
-    A restore fills a gap that ends before the fork from the parent line. Where that would give another state, the entries up to
-    the fork are left out too, so that the restore sees the gap.
+    A restore fills a gap before the fork from the parent lineage. If that would produce a different state, the entries up to
+    the fork are skipped too, so that the restore detects the gap.
     """
     if through >= cut:
         return LogIndex(through + 1)
@@ -94,7 +97,7 @@ def first_to_ship(through: LogIndex, cut: LogIndex, configuration: Configuration
 
 
 class Backlog:
-    """What all replicas of a node keep for the archive alone. bytes: an estimate."""
+    """The estimated number of log bytes that a node's replicas retain only because they are not archived yet."""
 
     __slots__ = ("bytes",)
 
@@ -103,12 +106,14 @@ class Backlog:
 
 
 class LogHold:
-    """Keeps the log of one replica for the archive. Only nodes with an archive have these.
+    """A retention hold that keeps one replica's log until it is archived. It exists only on nodes that have an archive.
 
-    archived: what is known to have arrived. bytes: payload bytes behind that, estimated. released: the archive lacked too much
-    for too long, so the log may be cut all the same. since_ms: about when the first entry came that the archive lacks; infinite
-    if it lacks none, or if this replica does not lead. commands_based: about how many commands this replica had run at the
-    newest base. fork: the entry at which the shard's line began.
+    archived: the known archiving progress.
+    bytes: the estimated payload size of the entries that are not archived.
+    released: whether the log may be truncated anyway, because the backlog was too large for too long.
+    since_ms: the approximate time of the oldest unarchived entry. Infinite if there is none or this replica is not the leader.
+    commands_based: the approximate number of commands that this replica had run at the time of the latest base.
+    fork: the entry at which the shard's current log lineage started.
     """
 
     __slots__ = ("_backlog", "archived", "bytes", "commands_based", "fork", "released", "since_ms")
@@ -123,13 +128,16 @@ class LogHold:
         self.since_ms = math.inf
 
     def grew(self, index: LogIndex, size: int) -> None:
-        """An entry was applied."""
+        """Add an applied entry to the backlog, unless it is already archived."""
         if index > self.archived.through:
             self.bytes += size
             self._backlog.bytes += size
 
     def arrived(self, archived: Archived, applied: LogIndex, at_ms: float) -> None:
-        """The archive has everything up to there that was applied at `at_ms`. applied: the newest entry that is applied now."""
+        """Record new progress, which covers the entries that were applied by `at_ms`.
+
+        `applied` is the current applied index.
+        """
         if archived.through != self.archived.through:
             before, left = applied - self.archived.through, max(0, applied - archived.through)
             self._set_bytes(self.bytes * left // before if 0 < left < before else self.bytes * (left > 0))
@@ -138,15 +146,15 @@ class LogHold:
         self.archived = archived
 
     def release(self) -> None:
-        """Let the log be cut."""
+        """Allow the log to be truncated even though it is not archived."""
         self.released = True
         self._set_bytes(0)
 
     def floor(self, wanted: LogIndex) -> LogIndex:
-        """How far the log may be cut, at most up to `wanted`.
+        """Return the highest index, at most `wanted`, up to which the log may be truncated.
 
-        Even a released log is not cut before the fork. That would free little, and cost all entries up to the fork
-        (`first_to_ship`).
+        The hold still applies before the fork, even after a release. Truncating there would free little space, and the archive
+        would lose all entries up to the fork (`first_to_ship`).
         """
         return wanted if self.released and wanted >= self.fork else min(wanted, self.archived.through)
 

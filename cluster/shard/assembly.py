@@ -1,4 +1,4 @@
-"""Opens a replica from what is on disk."""
+"""Opens a replica from storage and wires its components together."""
 
 from __future__ import annotations
 
@@ -46,11 +46,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Dependencies:
-    """What all replicas of a node share.
+    """The services and settings that all replicas of a node share.
 
-    cache_bytes_max: per shard. checkpoints: False leaves records unwritten, so that everything is replayed after a restart;
-    measurements use that. commands_max: in one entry of the log. crowds: when viewers are served together. power_lost_before:
-    the newest boot generation that followed a power loss; 0 if none has.
+    cache_bytes_max: the size of each shard's document cache.
+    checkpoints: if False, no checkpoints are written, so a restart replays the whole log. Benchmarks use this.
+    commands_max: the maximum number of commands in one log entry.
+    crowds: the limits for watch groups, which serve many viewers together.
+    power_lost_before: the latest boot generation that followed a power loss, or 0 if there was none.
     """
 
     node: NodeId
@@ -74,8 +76,9 @@ class Dependencies:
 
 
 class _Voters:
-    """What a quorum of a shard's voters has. This is a class because a closure takes more memory, and a node has thousands of
-    them.
+    """Checks whether a quorum of a shard's voters has compiled a bundle or stores an upload.
+
+    This is a class because closures use more memory, and a node has thousands of replicas.
     """
 
     __slots__ = ("_compilations", "_files", "_members", "_raft")
@@ -87,7 +90,7 @@ class _Voters:
         self._files = files
 
     def _agree(self, has: Callable[[NodeId], bool]) -> bool:
-        """In a joint configuration, both sets of voters need a quorum."""
+        """Whether `has` is true for a quorum. A joint configuration requires a quorum of both voter sets."""
         configuration = self._raft.configuration
         for voters in (configuration.voters, configuration.outgoing):
             nodes = [node for node in map(self._members.node_of, voters) if node is not None]
@@ -96,15 +99,15 @@ class _Voters:
         return True
 
     def __call__(self, code_hash: bytes) -> bool:
-        """Whether it has compiled some code."""
+        """Whether a quorum has compiled the bundle."""
         return self._agree(lambda node: self._compilations.has(node, code_hash))
 
     def hold(self, upload: str) -> bool:
-        """See `Voters`."""
+        """Whether a quorum stores the upload."""
         return self._agree(lambda node: self._files.holds_it(node, upload))
 
     def do_not_know(self, upload: Upload) -> bool:
-        """See `Voters`."""
+        """Whether a quorum has reported that the upload is unknown to it."""
         return self._agree(lambda node: node in self._files.unknown.get(upload, ()))
 
 
@@ -119,17 +122,17 @@ def open_replica(
     entered: Term,
     on_metadata: Callable[[LiveDocument, ReadyBuilder], None] | None = None,
 ) -> ShardReplica:
-    """Open this node's replica of `shard`. A replica without stored data is empty.
+    """Open this node's replica of `shard`. A replica without stored data starts empty.
 
-    members: filled here from the configuration in the log. first: the configuration while neither log nor snapshot has one. A
-    replica that was invited begins without members: it does not campaign, and gets the log from the leader.
+    members: populated here from the configuration in the log.
+    first: the configuration to use if neither the log nor a snapshot has one. A replica that joins an existing group starts
+    without members, so it does not campaign and receives its log from the leader.
+    entered: the highest term that this node knows, which an earlier replica on this node may have been alone in reaching. The
+    node does not confirm leaders of lower terms, so such a leader must learn this term or it would wait for the node
+    indefinitely.
 
-    entered: the newest term that this node knows. An earlier replica on this node may have been the only one in that term. The
-    node does not confirm leaders of lower terms, so such a leader must learn the term. Otherwise it would wait for this node
-    for ever.
-
-    Raises StorageDamaged if the log cannot be read, or ends before the records: the replica may have acknowledged entries that
-    it no longer has.
+    Raises StorageDamaged if the log is unreadable or ends before the checkpoints, because the replica may then have
+    acknowledged entries that it no longer has.
     """
     around.files.unread[shard.shard] = None
     log = ShardLog.open(around.engine, shard.shard)
@@ -150,7 +153,7 @@ def open_replica(
         raise StorageDamaged(f"{ends}, but a record contains entry {saved}", shard=shard.shard)
     applied = log.snapshot.index
     config = around.raft
-    if shard.shard == SYSTEM_SHARD:  # every node waits for its decisions
+    if shard.shard == SYSTEM_SHARD:  # every node waits for changes to the cluster metadata
         config = replace(config, notice_after_ms=0.0)
     raft = Raft(
         replica=replica,
@@ -171,9 +174,9 @@ def open_replica(
     applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
     cache.observer = applier
     fanout = Fanout(applier, shard.shard, around.crowds, around.reader.work)
-    # In a restored cluster, histories begin with a base.
+    # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
-    if begins_late and shard.shard != SYSTEM_SHARD:  # whose history says who decided what
+    if begins_late and shard.shard != SYSTEM_SHARD:  # its history is the audit trail of metadata changes
         stored.old_history = OldHistory(cache, history)
     return ShardReplica(
         shard=shard,

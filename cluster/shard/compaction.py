@@ -1,4 +1,4 @@
-"""How much of a replica's log is kept for followers that are behind. Entries that some stored record lacks are always kept."""
+"""Log retention for lagging followers. Entries that are not yet included in a checkpoint are always retained."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from cluster.ids import LogIndex, ReplicaId
 
 @dataclass(frozen=True, slots=True)
 class CompactionConfig:
-    """When the log of a replica is cut.
+    """The thresholds for truncating a replica's log.
 
-    every_entries: applied entries between two attempts. kept_entries: applied entries that are kept for followers that are a
-    little behind. lagging_entries: a follower that is further behind than this gets a snapshot, and no log is kept for it.
+    every_entries: the number of entries applied between truncation attempts.
+    kept_entries: the number of applied entries to retain for followers that lag slightly.
+    lagging_entries: the maximum lag for which the log is retained. A follower that is further behind receives a snapshot.
     """
 
     every_entries: int = 2048
@@ -24,34 +25,36 @@ class CompactionConfig:
 
 
 class SnapshotRetention(NamedTuple):
-    """Log that a leader keeps for followers that are being sent a snapshot: they replay it from where the snapshot stands. An
-    immutable value: all replicas that send no snapshot share `NOTHING_RETAINED`.
+    """The log positions that a leader retains so that followers can replay from their snapshot points.
 
-    sending: per follower, the entry behind which it will replay. interrupted: the same for transfers that broke off. They are
-    resumed from there if the log still reaches back that far, so it is kept as long as for a lagging follower.
+    The value is immutable, and all replicas that are not sending a snapshot share `NOTHING_RETAINED`.
+
+    sending: the snapshot point of each follower whose transfer is running.
+    interrupted: the snapshot point of each interrupted transfer. A transfer can resume only if the log still includes its
+    point, so the log is retained as it is for a lagging follower.
     """
 
     sending: Mapping[ReplicaId, LogIndex] = NO_ENTRIES
     interrupted: Mapping[ReplicaId, LogIndex] = NO_ENTRIES
 
     def keep(self, follower: ReplicaId, point: LogIndex) -> SnapshotRetention:
-        """Keep the log behind `point` until `end`."""
+        """Retain the log after `point` until `end` is called for this follower."""
         return SnapshotRetention({**self.sending, follower: point}, _without(self.interrupted, follower))
 
     def end(self, follower: ReplicaId, *, interrupted: bool) -> SnapshotRetention:
-        """The transfer is over, or broke off."""
+        """Record that a transfer has finished or was interrupted."""
         point = self.sending.get(follower)
         ended = self._replace(sending=_without(self.sending, follower))
         return ended._replace(interrupted={**self.interrupted, follower: point}) if interrupted and point is not None else ended
 
     def forget_before(self, old: LogIndex) -> SnapshotRetention:
-        """Keep nothing for transfers that broke off and would be resumed from `old` or earlier. They begin again."""
+        """Drop the interrupted transfers whose snapshot point is `old` or earlier. They will start over."""
         if not self.interrupted:
             return self
         return self._replace(interrupted={each: point for each, point in self.interrupted.items() if point > old} or NO_ENTRIES)
 
     def forget_interrupted(self) -> SnapshotRetention:
-        """Keep nothing for transfers that broke off, because another replica may resume them."""
+        """Drop all interrupted transfers, because another replica may resume them."""
         return self._replace(interrupted=NO_ENTRIES) if self.interrupted else self
 
 
@@ -69,10 +72,11 @@ def safe_floor(
     snapshots: Iterable[LogIndex],
     config: CompactionConfig,
 ) -> LogIndex:
-    """How far the log may be cut, at most up to `wanted`.
+    """Return the highest index, at most `wanted`, up to which the log may be truncated.
 
-    oldest_unsaved: the first entry that a stored record lacks. followers: what each one has for certain. snapshots: where the
-    followers will replay that are being sent one. A follower passes the last two empty.
+    oldest_unsaved: the first entry that is not yet included in a checkpoint.
+    followers: the match index of each follower. Empty unless this replica is the leader.
+    snapshots: the snapshot points of outgoing transfers. Empty unless this replica is the leader.
     """
     floor = min((match for match in followers if match >= wanted - config.lagging_entries), default=wanted)
     floor = min([wanted, floor, *snapshots])

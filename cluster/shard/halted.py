@@ -1,4 +1,4 @@
-"""What a replica can tell about a command that has halted its shard, and the entry that isolates such a command."""
+"""Inspects a command that has halted its shard, and builds the entry that isolates it."""
 
 from __future__ import annotations
 
@@ -28,11 +28,14 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 EPOCHS_SKIPPED = 10_000
-"""More epochs of the document than a replica that ran the command can have begun behind it."""
+"""The epoch increase of an unsafe isolation.
+
+It exceeds the epochs that a replica can have started after running the command.
+"""
 
 
 def halted_document(replica: ShardReplica) -> DocumentId | None:
-    """The document of the command at which a replica has halted; None if it has not. Raises StorageDamaged."""
+    """Return the document whose command halted the replica, or None if no command did. Raises StorageDamaged."""
     offset = replica.health.suspected_offset
     if offset is None:
         return None
@@ -41,14 +44,14 @@ def halted_document(replica: ShardReplica) -> DocumentId | None:
 
 
 def command_at(replica: ShardReplica, place: CommandPlace) -> LogCommand:
-    """A command in a replica's log. Raises StorageDamaged."""
+    """Read one command from the replica's log. Raises StorageDamaged."""
     return decode_entry(_payload(replica, place.entry)).commands[place.offset]
 
 
 def members_since(replica: ShardReplica, index: LogIndex) -> dict[ReplicaId, NodeId]:
-    """The replicas that may have applied a committed entry: the members at that entry and at any later one.
+    """Return the replicas that may have applied a committed entry: the members at that entry or at any later one.
 
-    It visits each configuration since then once, and reads no entries.
+    This visits each configuration once and reads no entries.
     """
     members: dict[ReplicaId, NodeId] = {}
     at = replica.raft.last_index
@@ -60,7 +63,7 @@ def members_since(replica: ShardReplica, index: LogIndex) -> dict[ReplicaId, Nod
 
 
 def progress_of(replica: ShardReplica, query: HaltQuery) -> Progress:
-    """How far a replica is with the entry of a command."""
+    """Return whether the replica has applied the queried command, has promised not to run it, or neither."""
     health = replica.health
     if not _has_applied(replica, query.index, DocumentId(query.space, query.key)):
         promised = (query.index, query.term, query.offset) in [
@@ -69,17 +72,17 @@ def progress_of(replica: ShardReplica, query: HaltQuery) -> Progress:
         if promised:
             return Progress.PROMISED
         forgotten = replica.amnesia is not None and replica.amnesia.may_have_applied(query.index)
-        # Before a fork, lost replicas may have acknowledged the command, and a restored log does not even name them.
+        # Lost replicas may have acknowledged a command from before a fork, and a restored log does not even list them.
         inherited = query.index < replica.raft.configuration.lineage.fork
         return Progress.UNUSABLE if forgotten or inherited else Progress.NOT_APPLIED
-    # A replica that has halted at a later command leads again once that one is isolated.
+    # A replica that has halted at a later command can lead again once that command is isolated.
     halted_later = health.suspected_offset is not None and health.may_replay and replica.next_index > query.index
     votes = replica.replica in replica.raft.configuration.voters
     return Progress.APPLIED if votes and (health.may_lead or halted_later) else Progress.UNUSABLE
 
 
 def _has_applied(replica: ShardReplica, index: LogIndex, document: DocumentId) -> bool:
-    """Whether a replica has applied an entry, now or before a restart. True if its storage cannot tell."""
+    """Whether the replica has applied an entry, possibly before a restart. Unreadable storage counts as yes."""
     passed = replica.raft.applied_index >= index and not _lags_behind(replica, document, index)
     if passed or not replica.cache.owns(document.space, document.key):
         return True
@@ -92,8 +95,9 @@ def _has_applied(replica: ShardReplica, index: LogIndex, document: DocumentId) -
 
 
 def _lags_behind(replica: ShardReplica, document: DocumentId, index: LogIndex) -> bool:
-    """Whether apply may have passed an entry without running the commands of a document: it is parked before the entry, or the
-    replica has halted while it was.
+    """Whether apply may have passed an entry without running a document's commands.
+
+    This happens if the document is parked before the entry, or if the replica halted while it was parked.
     """
     parked = replica.cache.parked.get(document)
     return replica.applied < index or (parked is not None and parked.next_index <= index)
@@ -102,13 +106,14 @@ def _lags_behind(replica: ShardReplica, document: DocumentId, index: LogIndex) -
 def isolating_entry(
     replica: ShardReplica, live: LiveDocument, query: HaltQuery, reason: str, *, unsafe: bool, abort: Abort | None = None
 ) -> bytes:
-    """The entry that isolates or aborts a command. live: its document, which has all earlier entries.
+    """Encode the entry that isolates or aborts a command. Raises StorageDamaged.
 
-    unsafe: a replica may have applied the command. Raises StorageDamaged.
+    live: the command's document, with all earlier entries applied.
+    unsafe: whether some replica may have applied the command.
     """
     epoch = live.next_epoch + EPOCHS_SKIPPED if unsafe else 0
     isolation = Isolation(query.index, query.offset, query.space, query.key, reason, (live.epoch, live.index), epoch, abort)
-    # The shard's time must not fall, and this leader has not applied the newest entries.
+    # The shard's time must not go backward, and this leader has not applied the latest entries.
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))
     now_ms = next(entry_time_ms(payload) for payload in payloads if payload and payload[0] != SPLIT_MARK)
     semantics = replica.metadata.semantics
@@ -116,17 +121,17 @@ def isolating_entry(
 
 
 def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: ReadyBuilder) -> None:
-    """Have a replica rebuilt if it ran a command that was isolated without it. Its document is in the old epoch then.
+    """Mark the replica for rebuilding if it ran a command that was isolated without its promise.
 
-    Raises StorageDamaged.
+    Its document is still in the old epoch in that case. Raises StorageDamaged.
     """
     document = DocumentId(isolation.space, isolation.key)
     if len(replica.raft.configuration.voters) == 1 and replica.replica in replica.raft.configuration.voters:
-        return  # there is no other state
+        return  # no other replica can supply a state
     if not isolation.epoch or not replica.cache.owns(isolation.space, isolation.key):
         return
     if _lags_behind(replica, document, isolation.index):
-        return  # it applies the isolation when it catches up
+        return  # the document will apply the isolation when it catches up
     record = replica.cache.record(document)
     if record is not None and decode_head(record).epoch < isolation.epoch:
         replica.health = replica.health.after(HealthEvent.STATE_WRONG, "it had applied a command that is isolated now")

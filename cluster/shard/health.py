@@ -1,11 +1,11 @@
-"""The health of a replica: what can be wrong with it, what it may still do then, and what ends it.
+"""The health of a replica: its fault conditions, what each one forbids, and the events that set and clear them.
 
-Two tables say all of it. `FORBIDS` lists what a replica in a condition may not do. `TRANSITIONS` lists the conditions that an
-event begins and ends. Several conditions can hold at once; each has a reason for operators.
+Two tables define the state machine. `FORBIDS` lists what a replica may not do in each condition, and `TRANSITIONS` lists the
+conditions that each event sets and clears. Several conditions can hold simultaneously, and each has a reason for operators.
 
-A replica that may not lead still votes and acknowledges entries, so the shard keeps its quorum. Damaged and diverged state is
-replaced from the leader. So is a replica that has halted at a command, if another one has applied it; otherwise an operator
-isolates the command (`cluster.core.replicas.halts`).
+A replica that may not lead still votes and acknowledges entries, so the shard keeps its quorum. Damaged or diverged state is
+replaced with the leader's. A replica that has halted at a command is also rebuilt if another replica has applied the command;
+otherwise an operator isolates it (`cluster.core.replicas.halts`).
 """
 
 from __future__ import annotations
@@ -18,62 +18,63 @@ from cluster.errors import shortened
 
 
 class Condition(Enum):
-    """What can be wrong. The first that holds is what operators are told."""
+    """A fault condition of a replica. If several hold, operators see the first in this order."""
 
     FAILED = auto()
-    """Moot's own code has raised an unexpected exception, so the state in memory is unknown. Only a restart ends this."""
+    """Moot's own code raised an unexpected exception, so the in-memory state is unknown. Only a restart clears this."""
     DAMAGED = auto()
-    """Stored state cannot be read, or is known to be wrong as a whole."""
+    """The stored state is unreadable, or is known to be wrong as a whole."""
     HALTED = auto()
-    """Apply met a fault that is not an answer to a command."""
+    """Apply encountered a fault that is not a valid command outcome."""
     SILENT = auto()
-    """Raft takes no events any more, because the log contradicts Raft's guarantees or the replica was stopped. Only a restart
-    ends this."""
+    """Raft processes no more events, because the log violates its guarantees or the replica was stopped. Only a restart clears
+    this.
+    """
     DIVERGED = auto()
-    """The majority has another state of some document."""
+    """The majority has a different state for at least one document."""
     STALLED = auto()
-    """Apply waits for code, or for documents that a split copies. It goes on by itself."""
+    """Apply is waiting for code, or for a split to copy documents. It resumes automatically."""
     NO_ROOM = auto()
-    """The node's disk is full. Nothing is logged until it has room; reads go on."""
+    """The node's disk is full. Nothing is logged until space is freed, but reads continue."""
     LOG_LOST = auto()
-    """The log lacks entries that were acknowledged. The pump takes the replica down before anything of this turn is sent."""
+    """The log is missing acknowledged entries. The node core closes the replica before it sends this turn's messages."""
 
 
 class Ability(Enum):
-    """What a replica may do while it is well."""
+    """An activity that a healthy replica may perform and that a fault condition can forbid."""
 
     VOTE = auto()
-    """Take part in Raft at all: vote, acknowledge, replicate."""
+    """Participate in Raft: vote, acknowledge and replicate."""
     LEAD = auto()
-    """Campaign, and answer clients as the leader."""
+    """Campaign, and serve clients as the leader."""
     PROPOSE = auto()
     """Append commands to the log as the leader."""
     APPLY = auto()
     """Apply committed entries."""
     REPLAY = auto()
-    """Apply entries again that it had applied before a halt."""
+    """Replay the entries that the replica had applied before it halted."""
     READ = auto()
-    """Answer reads that need not be the newest."""
+    """Serve reads that are allowed to be stale."""
     COMPARE = auto()
-    """Tell a leader what its documents are, to find out which replicas diverged."""
+    """Report document states to the leader for divergence checks."""
 
 
 class HealthEvent(Enum):
-    """What changes the health of a replica."""
+    """An event that sets or clears fault conditions of a replica."""
 
     CODE_MISSING = auto()
     COPIES_MISSING = auto()
-    """A split is committed, and its documents are not copied yet."""
+    """A split is committed, but its documents have not been copied yet."""
     DOCUMENT_PARKED = auto()
-    """A split is committed, and a document that may leave with it lags behind."""
+    """A split is committed, but a document that it may move is parked."""
     RETRY = auto()
-    """What apply waits for may have arrived."""
+    """The code or documents that apply is waiting for may have arrived."""
     DECISIONS_CHANGED = auto()
-    """Code was deployed, or a command was isolated. A command that halted apply may be skipped now."""
+    """The cluster metadata changed through a deployment or an isolation, so apply may now get past the halting command."""
     APPLY_FAILED = auto()
     STATE_UNREADABLE = auto()
     STATE_WRONG = auto()
-    """The state can be read, but must be replaced as a whole."""
+    """The state is readable, but must be replaced as a whole."""
     DIVERGENCE_FOUND = auto()
     DIVERGENCE_HEALED = auto()
     SNAPSHOT_INSTALLED = auto()
@@ -98,7 +99,10 @@ FORBIDS: Mapping[Condition, frozenset[Ability]] = {
 
 
 class Transition(NamedTuple):
-    """What an event begins and ends. keeps_reason: a condition that holds already keeps its reason."""
+    """The fault conditions that one health event sets and clears.
+
+    keeps_reason: whether a condition that already holds keeps its original reason.
+    """
 
     begins: tuple[Condition, ...] = ()
     ends: tuple[Condition, ...] = ()
@@ -129,13 +133,14 @@ TRANSITIONS: Mapping[HealthEvent, Transition] = {
 
 
 class Health:
-    """An immutable value: `after` returns the next one. All replicas that are well share `WELL`.
+    """The current fault conditions of a replica, and the activities that they allow.
 
-    failed, damaged, halted, diverged, stalled, no_room, log_lost: the reason of each condition; empty while it does not hold.
-    cause: what is wrong with this replica so that it takes no commands; empty if nothing is, or only its node's disk is full.
-    suspected_offset: the command within its entry at which apply halted, if that is known.
+    The value is immutable: `after` returns its successor, and all healthy replicas share `WELL`. All attributes are
+    precomputed, because the node core reads them in every turn and health rarely changes.
 
-    Everything is computed once, because the pump asks in every turn and health rarely changes.
+    failed, damaged, halted, diverged, stalled, no_room, log_lost: the reason for each condition, or empty if it does not hold.
+    cause: why the replica accepts no commands. Empty if it is healthy or the only problem is a full disk.
+    suspected_offset: the offset within its entry of the command at which apply halted, if known.
     """
 
     __slots__ = (
@@ -181,7 +186,7 @@ class Health:
         self.cause = told[0] if told else ""
 
     def after(self, event: HealthEvent, reason: str = "", suspected_offset: int | None = None) -> Health:
-        """The health of a replica to which `event` happened. suspected_offset: only with APPLY_FAILED."""
+        """Return the health that results from `event`. `suspected_offset` is used only with APPLY_FAILED."""
         begins, ends, keeps_reason = TRANSITIONS[event]
         reasons = {condition: why for condition, why in self._reasons.items() if condition not in ends}
         for condition in begins:

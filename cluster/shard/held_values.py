@@ -1,8 +1,8 @@
-"""Finds out in which of some fields the documents of a space hold anything, because new code would drop it.
+"""Determines which of the fields that a deployment would remove still hold values in a space's documents.
 
-Only the leader of a shard does this, when somebody deploys code without these fields: it reads many records.
+The search reads many checkpoints, so only a shard's leader runs it, and only when new code removes fields.
 
-Invariant: no field that holds a value is missing in the answer. What cannot be known in a moment counts as held.
+Invariant: the result includes every field that holds a value. A field that cannot be checked quickly counts as holding one.
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ from cluster.shard.persistence.snapshot import Piece
 from cluster.storage.keys import document_of, record_name
 
 LOOKED_AT_MAX: Final = 10_000
-"""Documents without any such value. After these, a field counts as held."""
+"""The maximum number of documents to search. After that, all remaining fields count as holding values."""
 PIECE_BYTES: Final = 64 * 1024
-"""Of records that are searched without a pause."""
+"""The number of checkpoint bytes to search without yielding."""
 _NOTHING: Final = object()
 
 
 class HeldValues:
-    """The search in one shard, piece by piece. wanted: names of fields, also of records: `Bid.cents`.
+    """An incremental search of one shard for documents in which certain fields hold non-default values.
 
-    found: those that hold a value other than their default. after: the name of the last record that was looked at. complete:
-    whether the search has ended.
+    wanted: the names of the fields. A field of a `Record` type is written as `Bid.cents`.
+    found: the wanted fields that hold a non-default value.
+    after: the name of the last checkpoint that was examined.
+    complete: whether the search has finished.
     """
 
     def __init__(self, space: str, wanted: frozenset[str], plan: Plan, programs: ProgramCache) -> None:
@@ -48,7 +50,7 @@ class HeldValues:
         self._defaults: dict[bytes, dict[str, Any]] = {}
 
     def take(self, cache: DocumentCache, pieces: list[Piece]) -> None:
-        """Look at the next records after `after`. An empty list is the end. Raises StorageDamaged."""
+        """Examine the checkpoints that follow `after`. An empty list ends the search. Raises StorageDamaged."""
         for name, body in pieces:
             document = document_of(name)
             if document.space != self._space:
@@ -77,12 +79,12 @@ class HeldValues:
             self._give_up()
             return
         if live is not None and instance is None:
-            return  # it was deleted
+            return  # the document was deleted
         if isinstance(instance, DocumentInstance) and isinstance(program, DocumentProgram):
             self.found |= self._held(program, document, instance.state())
             self.complete = self.found == self._wanted
         else:
-            self._give_up()  # the archive has it
+            self._give_up()  # the document is cold
         if self._looked_at == LOOKED_AT_MAX:
             self._give_up()
 
@@ -102,7 +104,7 @@ class HeldValues:
         return held
 
     def _defaults_of(self, program: DocumentProgram, document: DocumentId) -> dict[str, Any]:
-        """The JSON of the defaults of the wanted fields, where they have one."""
+        """Return the default of each wanted field that has one, as JSON."""
         found = program.new(document).state()
         classes = program.classes
         for name in self._wanted:
@@ -116,7 +118,7 @@ class HeldValues:
 
 
 def holds(value: Any, member: str, default: Any) -> bool:
-    """Whether an object somewhere in this JSON has a member with another value than the default."""
+    """Whether any object nested in this JSON value has `member` set to something other than the default."""
     pending = [value]
     while pending:
         one = pending.pop()

@@ -1,9 +1,9 @@
 """The isolations in a replica's log, and the replica's promises not to run a command.
 
-An isolation entry lies behind the command that it isolates, so apply has to look ahead. The replica notes each such entry in
-the batch that appends it, and never scans its log for them. docs/internals/halts.md describes the protocol.
+An isolation follows the command that it isolates, so apply has to look ahead. The replica records each isolation in the batch
+that appends its entry, and never scans the log for them. docs/internals/halts.md describes the protocol.
 
-Invariant: a replica does not run a command while it has promised so, or while an isolation of the command is in its log.
+Invariant: a replica does not run a command that it has promised not to run, or that has an isolation in its log.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _MARK = bytes((ISOLATING_MARK,))
 
 
 class LoggedIsolation(Struct, frozen=True, array_like=True):
-    """An isolation, with the index and term of the entry that contains it."""
+    """An order to skip one command, with the index and term of the log entry that contains the order."""
 
     index: LogIndex
     term: Term
@@ -37,9 +37,11 @@ class LoggedIsolation(Struct, frozen=True, array_like=True):
 
 
 class Promise(Struct, frozen=True, array_like=True):
-    """A command that the replica does not run: the index and term of its entry, and its offset.
+    """A replica's durable promise not to run one command.
 
-    abort: set if the leader is to abort the command. Apply then parks the document instead of halting.
+    index, term: the entry that contains the command.
+    offset: the command's offset in that entry.
+    abort: set if the leader is expected to abort the command. Apply then parks the document instead of halting.
     """
 
     index: LogIndex
@@ -49,7 +51,7 @@ class Promise(Struct, frozen=True, array_like=True):
 
 
 class IsolationNote(Struct, frozen=True, array_like=True):
-    """The stored form of `Isolations`."""
+    """The stored form of a replica's logged isolations and its promises not to run commands."""
 
     logged: tuple[LoggedIsolation, ...] = ()
     promises: tuple[Promise, ...] = ()
@@ -59,7 +61,7 @@ _decode_note = of_msgpack(IsolationNote, StorageDamaged, "the note of isolated c
 
 
 def logged_in(run: Run) -> list[LoggedIsolation]:
-    """The isolations of earlier commands in these entries. Raises StorageDamaged."""
+    """Return the isolations in these entries that refer to earlier entries. Raises StorageDamaged."""
     return [
         LoggedIsolation(LogIndex(index), run.term, isolation)
         for index, payload in enumerate(run.payloads, run.first_index)
@@ -70,16 +72,18 @@ def logged_in(run: Run) -> list[LoggedIsolation]:
 
 
 def store_note(records: RecordStore, note: IsolationNote, batch: Batch) -> None:
-    """Replace the stored note of a shard."""
+    """Replace the shard's stored isolations and promises."""
     body = msgspec.msgpack.encode(note) if note.logged or note.promises else None
     records.put_transfer_note(batch, keys.SHARD_ISOLATIONS, body)
 
 
 class Isolations:
-    """The isolations and promises of one replica. Raises StorageDamaged if the stored note cannot be read.
+    """The commands that one replica must not run, because they are isolated or because it has promised not to.
 
-    newest: the isolation whose entry was applied last since the start. unsafe_at: the last entry with an unsafe isolation that
-    was applied since then; 0 if there is none.
+    Raises StorageDamaged if the stored isolations are unreadable.
+
+    newest: the isolation whose entry was applied most recently since startup.
+    unsafe_at: the last entry with an unsafe isolation that was applied since startup, or 0 if there is none.
     """
 
     __slots__ = ("_log", "_records", "logged", "newest", "promises", "unsafe_at")
@@ -95,29 +99,29 @@ class Isolations:
         self.unsafe_at = LogIndex(0)
 
     def log_changed(self, appended: Iterable[Run], batch: Batch) -> None:
-        """Note the isolations that were appended, and forget what was truncated or compacted. Raises StorageDamaged."""
+        """Record appended isolations, and drop isolations and promises that are no longer in the log. Raises StorageDamaged."""
         added = [each for run in appended for each in logged_in(run)]
         if added or self.logged or self.promises:
             logged = tuple(filter(self._is_in_log, (*self.logged, *added)))
             self._store(logged, tuple(each for each in self.promises if each.index > self._log.snapshot.index), batch)
 
     def promise(self, promise: Promise, batch: Batch) -> None:
-        """Do not run this command, also after a restart. The promise counts once the batch is durable."""
+        """Promise not to run a command, even after a restart. The promise takes effect once the batch is durable."""
         if promise not in self.promises:
             self._store(self.logged, (*self.promises, promise), batch)
 
     def release(self, command: CommandPlace, batch: Batch) -> None:
-        """End the promise to wait for the abort of a command."""
+        """Withdraw the promise to wait for a command's abort."""
         kept = tuple(each for each in self.promises if each.abort is None or (each.index, each.offset) != command)
         self._store(self.logged, kept, batch)
 
     def snapshot_installed(self, index: LogIndex, batch: Batch) -> None:
-        """Forget the promises up to `index`: the snapshot contains the outcomes of these commands."""
-        self.unsafe_at = LogIndex(0)  # the snapshot may be of another line
+        """Drop the promises up to `index`, because the snapshot includes the outcomes of those commands."""
+        self.unsafe_at = LogIndex(0)  # the snapshot may belong to a different log lineage
         self._store(self.logged, tuple(each for each in self.promises if each.index > index), batch)
 
     def forget(self, batch: Batch) -> None:
-        """Forget everything, because the log is replaced."""
+        """Drop all isolations and promises, because the log is being replaced."""
         self.unsafe_at = LogIndex(0)
         self._store((), (), batch)
 
@@ -126,12 +130,12 @@ class Isolations:
         return any((each.isolation.index, each.isolation.offset) == (index, offset) for each in self.logged)
 
     def find(self, index: LogIndex, offset: int, commit: LogIndex) -> Isolation | None:
-        """The committed isolation of a command, if the log contains it or it was the last one to be applied."""
+        """Return the committed isolation of a command, if it is in the log or was the last one applied."""
         known = [*[each.isolation for each in self.logged if each.index <= commit], *filter(None, [self.newest])]
         return next((each for each in known if (each.index, each.offset) == (index, offset)), None)
 
     def of_entry(self, index: LogIndex, term: Term, payload: bytes, commit: LogIndex) -> dict[int, Isolation]:
-        """The isolated commands of a committed entry, by offset. Raises ApplyHalted while an isolation is not decided."""
+        """Return the isolated commands of a committed entry, by offset. Raises ApplyHalted while an isolation is undecided."""
         logged = [each for each in self.logged if each.isolation.index == index]
         decided = {each.offset: each for each in isolations_in(payload) if each.index == index}
         decided |= {each.isolation.offset: each.isolation for each in logged if each.index <= commit}
@@ -143,20 +147,20 @@ class Isolations:
         return decided
 
     def undecided_aborts(self, index: LogIndex, term: Term, commit: LogIndex) -> dict[int, Abort]:
-        """The commands of a committed entry that wait for the decision about their abort, by offset."""
+        """Return the commands of a committed entry whose abort is still undecided, by offset."""
         logged = [each.isolation for each in self.logged if each.isolation.index == index]
         promised = [each for each in self.promises if (each.index, each.term) == (index, term)]
         causes = {each.offset: each.abort for each in promised} | {each.offset: each.abort for each in logged}
         return {at: cause for at, cause in causes.items() if cause is not None and self.find(index, at, commit) is None}
 
     def limit_commit(self, message: AppendEntries) -> AppendEntries:
-        """The message with a commit index that does not let a follower reach a command before it has the isolation."""
+        """Lower the message's commit index so that a follower cannot reach a command before it has the command's isolation."""
         last = message.runs[-1].last_index if message.runs else message.previous_index
         limits = [each.isolation.index - 1 for each in self.logged if last < each.index]
         return replace(message, commit=LogIndex(min([message.commit, *limits])))
 
     def for_archive(self, run: Run) -> Run:
-        """Applied entries, each with its own isolations. A restore may end before the entry that isolates a command."""
+        """Embed each isolation in its command's entry, because a restore may end before the entry that isolates the command."""
         payloads = list(run.payloads)
         for each in self.logged:
             place = each.isolation.index - run.first_index

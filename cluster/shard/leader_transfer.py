@@ -1,9 +1,9 @@
-"""A leader that may not serve transfers leadership at once, so that clients need not wait for an election timeout.
+"""Transfers leadership away from a leader that cannot serve, so that clients do not have to wait for an election timeout.
 
-It tries one voter after the other until one takes over: first those that were tried least, among them the one with the longest
-log, and those with a wrong clock last. A failed attempt costs an election timeout (see `cluster.raft.transfer`).
+The leader tries the voters in turn until one takes over. It prefers the voter with the fewest attempts, then one with an
+accurate clock, then the one with the longest log. A failed attempt costs an election timeout (see `cluster.raft.transfer`).
 
-Invariant: this only asks Raft for a transfer. Raft decides whether the successor's log is complete and who may lead.
+Invariant: this module only requests a transfer. Raft decides whether the successor's log is complete and who may lead.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class LeaderTransfer:
-    """Remembers how often each voter was tried in the present term."""
+    """Chooses a successor for a leader that cannot serve, and counts the attempts per voter in the current term."""
 
     __slots__ = ("_term", "_tried")
 
@@ -31,7 +31,7 @@ class LeaderTransfer:
         self._tried: dict[ReplicaId, int] = NO_ENTRIES
 
     def attempt(self, leader: ShardReplica, now_ms: float, turn: ReadyBuilder, wrong_clocks: Collection[ReplicaId]) -> None:
-        """Begin a transfer, unless one is in progress or there is no other voter."""
+        """Start a transfer, unless one is in progress or there is no other voter."""
         successor = self._successor(leader.raft, wrong_clocks)
         if successor is not None:
             leader.handle(Transfer(successor), now_ms, turn)

@@ -1,13 +1,13 @@
-"""On which nodes the replicas of one shard run.
+"""Maps the replicas of one shard to the nodes that host them.
 
-Raft addresses replicas, the pump addresses nodes. The places come from the newest configuration in the shard's log, committed
-or not, as in Raft. If a configuration is rolled back, its places are too. The places in the shard map are only a hint.
+Raft addresses replicas, whereas the node core addresses nodes. As in Raft, the mapping comes from the latest configuration in
+the shard's log, committed or not, and is rolled back with it. The shard map is only a hint.
 
-A replica that is new or behind gets messages from replicas that its configuration does not name yet, such as a later leader.
-These are strangers. It remembers from which nodes a few of them sent, to be able to answer.
+A new or lagging replica receives messages from replicas that are not yet in its configuration, such as a later leader. It
+remembers the nodes of a few of these unknown replicas so that it can respond.
 
-Invariant: a replica that the configuration names is only on the node that the configuration says. Messages in its name from
-another node are refused. The exception is a new learner whose entry will be rolled back: see `disown`.
+Invariant: a replica in the configuration exists only on its configured node, and messages in its name from any other node are
+rejected. The exception is a new learner whose entry will be rolled back (see `disown`).
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ from cluster.raft.configuration import MEMBERS_MAX
 from cluster.raft.messages import Configuration, Places
 
 STRANGERS_MAX = MEMBERS_MAX
-"""Strangers that are remembered. The oldest is forgotten first."""
+"""The maximum number of unknown replicas to remember. The oldest is evicted first."""
 
 
 class Members:
-    """Replicas and nodes of one shard, as one of its replicas knows them.
+    """One replica's lookup table from the replica IDs of its shard to their nodes.
 
-    It has no index: it searches the configuration's own places, which are few. A node has thousands of these objects.
+    Lookups search the configuration linearly. An index would waste memory: a configuration is small, and a node has thousands
+    of these objects.
     """
 
     __slots__ = ("_places", "_strangers")
@@ -34,7 +35,7 @@ class Members:
         self._strangers: dict[ReplicaId, NodeId] = NO_ENTRIES
 
     def adopt(self, configuration: Configuration) -> dict[ReplicaId, NodeId]:
-        """Use another configuration. Returns the members that it leaves out."""
+        """Switch to another configuration, and return the members that it no longer includes."""
         before, self._places = self._places, configuration.places
         if before == self._places:
             return NO_ENTRIES
@@ -43,12 +44,14 @@ class Members:
         for replica in known:
             self._strangers.pop(replica, None)
         for replica, node in left.items():
-            self.heard(replica, node)  # messages to it may still follow
+            self.heard(replica, node)  # messages may still be sent to it
         return left
 
     def disown(self, replica: ReplicaId) -> None:
-        """Forget the place of a learner whose entry is not committed, because it speaks from another node. Only a committed
-        entry creates a replica. So the entry here will be rolled back, and a later leader has given that id again.
+        """Forget the node of an uncommitted learner, because a message in its name came from another node.
+
+        Only a committed entry creates a replica. The local entry will therefore be rolled back, and a later leader has
+        reassigned the ID.
         """
         self._places = tuple([place for place in self._places if place[0] != replica])
 
@@ -62,7 +65,7 @@ class Members:
         return place is None or place == node
 
     def heard(self, replica: ReplicaId, node: NodeId) -> None:
-        """`replica` sent a message from `node`. Remember that if the configuration does not name the replica."""
+        """Remember that `replica` sent a message from `node`, unless the replica is in the configuration."""
         if self.has(replica) or self._strangers.get(replica) == node:
             return
         if not self._strangers:
@@ -73,11 +76,11 @@ class Members:
         self._strangers[replica] = node
 
     def node_of(self, replica: ReplicaId) -> NodeId | None:
-        """The node of a replica; None if it is unknown."""
+        """Return the node that hosts a replica, or None if it is unknown."""
         return self._place(replica) or self._strangers.get(replica)
 
     def replica_on(self, node: NodeId) -> ReplicaId | None:
-        """The member on this node."""
+        """Return the member that `node` hosts, if any."""
         return next((replica for replica, where in self._places if where == node), None)
 
     def has(self, replica: ReplicaId) -> bool:

@@ -1,12 +1,12 @@
-"""Parks a document whose command was interrupted, so that the other documents of its shard go on.
+"""Parks a document whose command was interrupted, so that the other documents of its shard can continue.
 
-Apply drops the document from memory and skips its commands. The document is loaded from its record again, and follows the log
-at its own pace: up to the interrupted command, and beyond once the log has aborted that or the replica may run it again
-(`cluster.core.replicas.aborts`). When it has caught up, it is an ordinary document again. Documents cannot see each other, so
-the order between them does not matter.
+Apply evicts the document from memory and skips its commands. The document is reloaded from its checkpoint and replays the log
+on its own, up to the interrupted command. It continues once the log has aborted that command or the replica may retry it
+(`cluster.core.replicas.aborts`), and is unparked when it has caught up. Documents are independent of each other, so their
+relative order does not matter.
 
-Invariant: the log is not cut, shipped to the archive or covered by a snapshot beyond `ShardReplica.settled`, so the entries
-that a parked document lacks stay available, and an abort always travels with its command.
+Invariant: the log is not truncated, archived or covered by a snapshot beyond `ShardReplica.settled`. The entries that a parked
+document still needs therefore stay available, and an abort is always transferred together with its command.
 """
 
 from __future__ import annotations
@@ -26,20 +26,23 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 FOLLOWER_PATIENCE: Final = 0.5
-"""Followers give up before their leader. Otherwise one might finish a command that the leader aborts."""
+"""The limit multiplier on followers.
+
+They must give up before the leader, or one might finish a command that the leader aborts.
+"""
 RETRY_PATIENCE: Final = 8.0
-"""For a command that another replica has finished."""
+"""The limit multiplier for retrying a command that another replica has finished."""
 READ_BYTES: Final = 256 * 1024
 SPLIT_WAITS: Final = "a split waits for a parked document"
 
 
 def patience_of(replica: ShardReplica) -> float:
-    """How long this replica lets a command run for the first time, as a multiple of the guard's limits."""
+    """Return the multiple of the guard's limits that this replica allows for the first attempt at a command."""
     return 1.0 if replica.leads else FOLLOWER_PATIENCE
 
 
 def park(replica: ShardReplica, interrupted: Interrupted, turn: ReadyBuilder) -> None:
-    """Park a document. Gateways open its watches again when it is back."""
+    """Park a document and end its watches. Gateways reopen them once it is unparked."""
     before = replica.cache.parked.get(interrupted.document)
     parked = Parked(interrupted.document, interrupted.command, interrupted.cause, interrupted.command.entry)
     parked.retried = before is not None and before.retried and before.command == parked.command
@@ -48,7 +51,7 @@ def park(replica: ShardReplica, interrupted: Interrupted, turn: ReadyBuilder) ->
 
 
 def retry(replica: ShardReplica, parked: Parked, turn: ReadyBuilder) -> None:
-    """Run the command again, with more patience. The caller knows that it will not be aborted with this replica's promise."""
+    """Retry the command with higher limits. The caller guarantees that no abort will rely on this replica's promise."""
     replica.isolations.release(parked.command, turn.batch)
     parked.waits, parked.retried = False, True
 
@@ -66,7 +69,7 @@ def can_catch_up(replica: ShardReplica, parked: Parked) -> bool:
 def catch_up(
     replica: ShardReplica, parked: Parked, applier: Applier, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]
 ) -> None:
-    """Apply the entries that a document lacks, until it must wait or `expired()`. Raises what `Applier.apply` raises."""
+    """Apply the entries that a document has missed, until it must wait or `expired()`. Raises the errors of `Applier.apply`."""
     cache, raft = replica.cache, replica.raft
     if parked.live is None:
         parked.live = cache.load_parked(parked, raft.configuration_at(LogIndex(parked.next_index - 1)).lineage)
@@ -88,7 +91,7 @@ def catch_up(
 
 
 def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
-    """Apply the next entry to a parked document. False if one of its commands has parked it again."""
+    """Apply the next entry to a parked document. Return False if one of its commands parked it again."""
     index, live, applier = parked.next_index, parked.live, parked.applier
     assert live is not None, "the document is loaded"
     assert applier is not None, "it is made with the document"
@@ -101,7 +104,7 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
     commit = replica.raft.commit_index
     isolated = replica.isolations.of_entry(index, term, payload, commit)
     if parked.repeats:
-        applier.patience = 0.0  # these commands have finished here before
+        applier.patience = 0.0  # no limit: these commands have already finished on this replica
     else:
         is_retry = index == parked.command.entry and parked.retried and not isolated
         applier.patience = RETRY_PATIENCE if is_retry else patience_of(replica)
@@ -112,6 +115,6 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
 
 
 def giving_up(parked: Parked) -> ApplyHalted:
-    """The halt of a replica that cannot finish a command which another replica has applied. That one rebuilds it."""
+    """Return the error that halts a replica which cannot finish a command. It is rebuilt from a replica that finished it."""
     message = f"a command of {parked.id} exceeds this node's limit of {parked.cause.limit}, but not that of another replica"
     return ApplyHalted(message, suspect=parked.command.offset)

@@ -1,10 +1,10 @@
-"""Finds handlers that documents will call, for alarms, asks and what they sent, because new code must not drop them.
+"""Finds the handlers that pending alarms, asks and outgoing messages will call, because new code must not remove them.
 
-Only the leader of a shard does this, when an operator deploys: it reads many records.
+The search reads many checkpoints, so only a shard's leader runs it, and only for a deployment.
 
-Invariant: every handler that a living document of the shard will call is found, unless there are too many documents. Then
-`complete` is False, and no handler may be regarded as unused. Frozen documents are left out, because no index names them. If
-one waits for a handler that is gone, its upgrade fails, and it keeps its code.
+Invariant: the result includes every handler that an existing document of the shard will call, unless there are too many
+documents. In that case `complete` is False, and no handler may be considered unused. Frozen documents are skipped, because no
+index lists them. If one is waiting for a removed handler, its upgrade fails and it keeps its code.
 """
 
 from __future__ import annotations
@@ -25,14 +25,18 @@ _LAST_MS = (1 << 63) - 1
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """handlers: which of the wanted handlers are pending. complete: whether all documents were searched."""
+    """The result of searching a shard for handlers that its documents will still call.
+
+    handlers: the requested handlers that have pending calls.
+    complete: whether all documents were searched.
+    """
 
     handlers: frozenset[str]
     complete: bool
 
 
 def pending(cache: DocumentCache, space: str, wanted: frozenset[str]) -> Pending:
-    """Which of the `wanted` handlers the documents of a space will call. Raises StorageDamaged."""
+    """Return those `wanted` handlers that the documents of a space will call. Raises StorageDamaged."""
     found: set[str] = set()
     in_memory = set()
     for live in cache.living():
@@ -54,7 +58,7 @@ def pending(cache: DocumentCache, space: str, wanted: frozenset[str]) -> Pending
 
 
 def _waiting(cache: DocumentCache) -> Iterator[DocumentId]:
-    """The documents whose stored records have alarms or asks, or something on its way."""
+    """Yield the documents whose checkpoints have alarms, asks or undelivered messages."""
     names = [b""]
     while names:
         names = cache.due(names[-1], _LAST_MS, PAGE)

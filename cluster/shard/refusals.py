@@ -1,4 +1,4 @@
-"""Answers to operations that a replica does not run."""
+"""Error responses to operations that a replica rejects without executing them."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from cluster.session.operations import Failure, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 
 UNREADABLE = Unavailable("this replica cannot read its state and leaves it to another", retry_after_ms=100)
-"""The answer to a client when a record cannot be read. Another replica can answer, so the client needs no details."""
+"""The client's error for an unreadable checkpoint. It has no details, because another replica can serve the retry."""
 
 
 def silent_gateway() -> Unavailable:
-    """The end of a watch whose gateway is not heard. The gateway opens it again when it is back."""
+    """Return the error that ends a watch whose gateway is unresponsive. The gateway reopens the watch when it reconnects."""
     return Unavailable("nothing is heard of the gateway's node", retry_after_ms=20)
 
 
 def compared() -> Unavailable:
-    """The answer to a client about a document that is held: its replicas differ, or it is parked."""
+    """Return the error for a document that is held, either because its replicas have diverged or because it is parked."""
     return Unavailable(
         "the document is parked, or is being compared with its other replicas",
         retry_after_ms=20,
@@ -25,8 +25,10 @@ def compared() -> Unavailable:
 
 
 def failure_for_clients(error: ClusterError) -> Failure:
-    """How clients are told of an error. Damage is no concern of theirs: another node can answer. Raises the error again if the
-    storage engine failed, because the node must stop then.
+    """Convert an error to the failure that clients receive.
+
+    Corruption is reported as a retryable error, because another node can serve the request. A storage engine failure is
+    re-raised, because it must stop the node.
     """
     if isinstance(error, StorageDamaged):
         return failure_of(UNREADABLE)
@@ -36,12 +38,12 @@ def failure_for_clients(error: ClusterError) -> Failure:
 
 
 def refuse(stream: StreamKey, operation: Operation, error: ClusterError, turn: ReadyBuilder) -> None:
-    """Answer an operation with `error`. See `failure_for_clients`."""
+    """Respond to an operation with `error`, as converted by `failure_for_clients`."""
     turn.reply(stream, Reply(operation.id, failure=failure_for_clients(error)))
 
 
 def refuse_all(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterError, turn: ReadyBuilder) -> None:
-    """The same for all of these operations."""
+    """Respond to each of these operations with `error`."""
     failure = failure_for_clients(error)
     for stream, operations in asked:
         for operation in operations:
@@ -49,6 +51,6 @@ def refuse_all(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterErr
 
 
 def redirect(reads: list[tuple[StreamKey, Operation]], leader: str, turn: ReadyBuilder) -> None:
-    """Answer these reads with NotLeader. leader: empty if it is not known."""
+    """Respond to these reads with NotLeader. `leader` is empty if the leader is unknown."""
     for stream, operation in reads:
         refuse(stream, operation, NotLeader("this replica does not lead", leader=leader), turn)

@@ -1,12 +1,12 @@
-"""How a replica learns that it must be taken down: it was removed from its shard, or its log is lost.
+"""Detects that a replica must shut down, because it was removed from its shard or has lost its log.
 
-Removed: only a committed configuration proves this. The ids up to the highest that a configuration has given out are its
-members, or will never be members again (trap 12). So the proof stays true, and any replica may send it.
+Removal: only a committed configuration proves it. Every ID up to the highest that a configuration has assigned is either a
+member or can never become one again (Raft trap 12). The proof therefore never expires, and any replica may send it.
 
-Log lost: the log does not have an entry that the replica acknowledged, so its disk lost entries that were synced (traps 11 and
-14). The replica cannot know this by itself. Its leader knows what was acknowledged and tells it, and the replica checks the
-claim against its own log. The claim cannot be outdated: within one term a follower never truncates what it acknowledged to the
-leader of that term. A log that cannot be read counts as lost too; the replica finds that out alone.
+Lost log: the log is missing an entry that the replica acknowledged, so its disk has lost synced writes (traps 11 and 14). The
+replica cannot detect this alone. The leader knows what was acknowledged and notifies the replica, which checks the claim
+against its own log. The claim cannot be stale, because within one term a follower never truncates entries that it acknowledged
+to that term's leader. An unreadable log also counts as lost, and the replica detects that itself.
 `cluster.core.replicas.lost_logs` replaces such replicas.
 """
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> RemovedItem | None:
-    """What to tell `node` about its `replica`, if the configuration that is committed at `teller` shows that it was removed."""
+    """Return a removal notice for `replica` on `node`, if the committed configuration of `teller` proves its removal."""
     raft = teller.raft
     committed = raft.committed_configuration
     if replica > highest_of(committed) or (replica, node) in committed.places:
@@ -37,25 +37,26 @@ def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> Remove
 
 
 def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: ReadyBuilder) -> None:
-    """Once the newest configuration is committed, the leader tells the replicas that it removed. Every replica then clears
-    `removed`. A replica that misses the message asks later.
+    """Once the latest configuration is committed, clear `removed` and, on the leader, notify the removed replicas.
+
+    A replica that misses the notice asks for it later.
     """
     if teller.raft.committed_configured_index != teller.raft.configured_index:
         return
     if teller.leads:
         for replica, node in removed.items():
             removal = removal_of(teller, replica, node)
-            lived_here = node == teller.leader_node  # an earlier replica on this node is gone already
+            lived_here = node == teller.leader_node  # an earlier replica on this node no longer exists
             if removal is not None and not lived_here:
                 turn.send_now(node, removal)
     removed.clear()
 
 
-# -- lost its log ---------------------------------------------------------------------------------------------------------
+# -- lost log -------------------------------------------------------------------------------------------------------------
 
 
 def short_log_of(leader: ShardReplica, follower: ReplicaId, reply: AppendEntriesReply) -> LogShortItem | None:
-    """What to tell a follower whose rejection shows that it lacks entries which it acknowledged in this term."""
+    """Return a notice for a follower whose rejection shows that it is missing entries that it acknowledged in this term."""
     raft = leader.raft
     if not leader.leads or reply.term != raft.term:
         return None
@@ -69,7 +70,7 @@ def short_log_of(leader: ShardReplica, follower: ReplicaId, reply: AppendEntries
 
 
 def _term_at(raft: Raft, index: LogIndex) -> Term:
-    """The term of an entry; 0 if the log does not tell it."""
+    """Return the term of an entry, or 0 if the log cannot provide it."""
     try:
         return raft.term_of(index)
     except (KeyError, StorageDamaged):
@@ -77,7 +78,7 @@ def _term_at(raft: Raft, index: LogIndex) -> Term:
 
 
 def why_log_is_lost(raft: Raft, item: LogShortItem) -> str:
-    """Why this replica must be taken down if its own log confirms what the leader says; else empty."""
+    """Return the reason to shut this replica down if its own log confirms the leader's claim, or an empty string."""
     if item.term != raft.term:
         return ""
     if raft.last_index < item.acknowledged:
@@ -91,7 +92,8 @@ def why_log_is_lost(raft: Raft, item: LogShortItem) -> str:
 
 
 def is_on_disk(error: StorageDamaged) -> bool:
-    """Whether something that was stored cannot be read. Storage then names the place (family, key, shard or file). Otherwise a
-    message contradicts what is stored.
+    """Whether the error is about unreadable stored data, as opposed to a message that contradicts the stored data.
+
+    Only errors from storage have details, which name the location: column family, key, shard or file.
     """
     return bool(error.details)

@@ -1,13 +1,13 @@
-"""One replica of one shard: Raft, its log, its documents and its viewers.
+"""One replica of one shard: its Raft state machine, log, documents and viewers.
 
-The pump calls it. What it wants done (writes, messages, answers) goes into a `ReadyBuilder`. A turn of a replica has two parts:
+The node core calls the replica, which adds its writes, messages and responses to a `ReadyBuilder`. Each turn has two phases:
 
-1. `step` takes messages, proposals and reads, and may ask to persist something.
-2. After the node's write, `apply` applies committed entries (`cluster.shard.applying`), which produces answers and deltas.
+1. `step` processes messages, proposals and reads, and may request writes to the log.
+2. After the node's write, `apply` applies committed entries (`cluster.shard.applying`), which produces responses and deltas.
 
-The bytes of an entry are encoded once: the same bytes go to the followers, to the log, and later to apply.
+An entry is encoded once, and the same bytes go to the followers, to the log and later to apply.
 
-What a replica may still do when something is wrong with it is in `cluster.shard.health`.
+`cluster.shard.health` defines what a faulty replica may still do.
 """
 
 from __future__ import annotations
@@ -70,9 +70,11 @@ LEADERS_KEPT = 4
 
 
 class ShardReplica:
-    """Built by `cluster.shard.assembly.open_replica`, which reads its parts from storage.
+    """One node's copy of a shard: a Raft group member together with the documents that its log drives.
 
-    on_decisions: called with the system document when it is loaded or changed; only the replicas of the system shard have it.
+    `cluster.shard.assembly.open_replica` builds it from storage.
+
+    on_metadata: called with the system document whenever it is loaded or changed. Set only on replicas of the system shard.
     """
 
     __slots__ = (
@@ -156,26 +158,26 @@ class ShardReplica:
         self.members = members
         self._messages: list[tuple[ReplicaId, Message]] = NO_ITEMS
         self._removed = members.adopt(raft.configuration)
-        """Members that a newer configuration left out. They are told when it is committed."""
+        """The members that a newer configuration has removed. They are notified once it commits."""
         self._must_campaign = False
-        """Whether a replica with a shorter log asked for votes: see `deadline_ms`."""
+        """Whether a candidate with a shorter log has requested votes. See `deadline_ms`."""
         self._leader_transfer: LeaderTransfer | None = None
-        """Exists when this replica has led and could not serve."""
+        """Created the first time that this replica is the leader but cannot serve."""
         self.announced_leader: NodeId | None = None
-        """The leader's node as the pump last announced it."""
+        """The leader's node, as last announced by the node core."""
         self.recent_leaders: tuple[int, ...] = ()
-        """The last terms that this process has seen, each followed by its leader. Pairs would take more memory."""
+        """The latest terms that this process has seen, each followed by its leader. The tuple is flat to save memory."""
         self.malformed_messages = 0
         self.resting = False
-        """Whether it was at rest when the pump last looked at it, and has had the same role, term and leader since."""
+        """Whether the replica was idle when the node core last checked, and its role, term and leader are unchanged since."""
 
         self.applied = log.snapshot.index
         self.replay_to = self.applied
-        """The last entry before the one at which apply halted. A halted replica replays its log up to here."""
+        """The last entry before the one at which apply halted. A halted replica replays its log up to this index."""
         self.isolations = isolations
         self.amnesia = amnesia
         self.isolation_ready = False
-        """Whether the command at which it has halted may be isolated, as soon as this replica leads. The pump sets it."""
+        """Whether the halting command may be isolated as soon as this replica is the leader. Set by the node core."""
         self.stored = stored
         self.cache = cache
         self.fanout = fanout
@@ -187,18 +189,18 @@ class ShardReplica:
         self._compaction = compaction
         self._compact_looked_at = self.applied
         self._old = self.applied
-        """What `cut_old_log` cuts next."""
+        """The index up to which the next call of `cut_old_log` truncates the log."""
         self.retention = NOTHING_RETAINED
         self.archive: LogHold | None = None
-        """What the archive still lacks of this log; None if the node has no archive."""
+        """The hold on the part of the log that is not archived yet, or None if the node has no archive."""
         self.snapshots_wanted: list[ReplicaId] = NO_ITEMS
-        """Followers that need a snapshot. The pump takes them from here."""
+        """The followers that need a snapshot. The node core drains this list."""
 
         self.split_staging: SplitStaging | None = None
         self.child: Child | None = None
-        """The replica of a new shard that the last split created here. The pump takes it from here."""
+        """The local replica of the child shard that the last split created, until the node core opens it."""
         self.interval_changed = False
-        """Whether the shard owns less than the pump has noted."""
+        """Whether the shard's hash range has shrunk since the node core last recorded it."""
 
     # -- state -------------------------------------------------------------------------------------------------------
 
@@ -208,22 +210,23 @@ class ShardReplica:
 
     @property
     def serves(self) -> bool:
-        """Whether this replica may answer reads and writes as the leader."""
+        """Whether this replica may serve reads and writes as the leader."""
         return self.leads and self.health.may_lead
 
     @property
     def is_member(self) -> bool:
-        """Whether this replica is a member of the shard in its present line. Until then, the leader answers its reads.
+        """Whether this replica is a member of the shard in its current log lineage. Until it is, its reads go to the leader.
 
-        A recovery keeps entries that were never committed, and their positions may have another meaning in the lost history. So
-        no replica serves a state from before the fork. A new replica knows of every fork once its log names it as a member.
+        A recovery keeps entries that were never committed, and their positions may identify other states in the lost history.
+        No replica therefore serves a state from before the fork. A new replica knows of every fork once its log lists it as a
+        member.
         """
         newest = self.raft.configuration
         return self.applied >= newest.lineage.fork and self.replica in members_of(newest)
 
     @property
     def may_campaign(self) -> bool:
-        """Whether this replica may become and stay the leader. A halted one may, to commit an isolation."""
+        """Whether this replica may become and remain the leader. A halted replica may do so in order to commit an isolation."""
         health = self.health
         if health.may_lead or health.suspected_offset is None or not health.may_replay:
             return health.may_lead
@@ -231,33 +234,33 @@ class ShardReplica:
 
     @property
     def next_index(self) -> LogIndex:
-        """The entry that apply waits for, or has halted at."""
+        """The index of the entry that apply is waiting for or has halted at."""
         return LogIndex(max(self.applied, self.replay_to) + 1)
 
     @property
     def settled(self) -> LogIndex:
-        """The last entry that every document has, including the parked ones."""
+        """The last entry that has been applied to every document, including parked ones."""
         return min(self.applied, LogIndex(self.cache.oldest_lacked - 1)) if self.cache.parked else self.applied
 
     @property
     def wants_snapshot(self) -> bool:
-        """Whether its own log cannot bring this replica further: it is damaged, or has halted at a command."""
+        """Whether the replica cannot make progress from its own log, because it is damaged or has halted at a command."""
         return bool(self.health.damaged) or self.health.suspected_offset is not None
 
     @property
     def snapshot_index_min(self) -> LogIndex:
-        """The oldest snapshot that helps a replica which `wants_snapshot`."""
+        """The lowest snapshot index that is useful to a replica for which `wants_snapshot` is true."""
         applied = self.raft.applied_index
         return applied if self.health.damaged else max(applied, self.next_index)
 
     @property
     def digest(self) -> AppliedDigest:
-        """What apply did here, for comparison with other replicas."""
+        """The running digest of the applied entries, for comparison with other replicas."""
         return self.applier.digest
 
     @property
     def leader_node(self) -> NodeId | None:
-        """The node of the leader, as far as this replica knows."""
+        """The leader's node, if this replica knows it."""
         leader = self.raft.leader
         return self.members.node_of(leader) if leader is not None else None
 
@@ -267,25 +270,25 @@ class ShardReplica:
 
     @property
     def sessions_refused_ms(self) -> int:
-        """See Applier."""
+        """See `CommandRunner.sessions_refused_ms`."""
         return self.applier.sessions_refused_ms
 
     @property
     def time_ms(self) -> int:
-        """The shard's time. No later proposal may have an earlier one."""
+        """The shard's time, which is the lower bound for the timestamp of any later proposal."""
         return self.request_tracker.time_ms
 
     def time_at(self, now_ms: float, wall_ms: float) -> int:
-        """The time that a command would get now. wall_ms: what the leader takes for the wall clock."""
+        """Return the timestamp that a command would get now. `wall_ms` is the leader's estimate of the wall clock."""
         return self.request_tracker.clock.read(now_ms, wall_ms)
 
     @property
     def deadline_ms(self) -> float:
         """Raft's next deadline.
 
-        A follower that may not lead does not campaign, so it has no deadline. There is one exception. A replica with a shorter
-        log that asks for votes cannot win without the entries that are here. Then this replica campaigns instead and replicates
-        those entries. It steps down afterwards, because it may not serve.
+        A follower that may not lead does not campaign, so it has no deadline. The exception is when a candidate with a shorter
+        log has requested votes, because that candidate cannot win without this replica's entries. This replica then campaigns
+        instead, replicates the entries, and steps down because it may not serve.
         """
         if not self.health.may_vote or not (self.health.may_lead or self.leads or self._must_campaign or self.may_campaign):
             return _NEVER
@@ -293,23 +296,23 @@ class ShardReplica:
 
     @property
     def wakes_ms(self) -> float:
-        """When the next `step` has work even if nothing arrives, by this node's clock."""
+        """The time on this node's clock at which `step` next has work, even without input."""
         wakes_ms = min(self.deadline_ms, self.request_tracker.deadline_ms)
         return wakes_ms if self.cache.totals is None else min(wakes_ms, self.cache.totals.deadline_ms)
 
     @property
     def applied_ms(self) -> int:
-        """The time of the last entry that was applied here; 0 if that is not known since the start or a snapshot."""
+        """The timestamp of the last applied entry, or 0 if it is unknown, as after a restart or a snapshot."""
         return 0 if self.cache.parked else self.applier.now_ms
 
     @property
     def due_ms(self) -> float:
-        """When alarms or asks of documents are due, in Unix milliseconds. Only the leader proposes them."""
+        """The Unix time in milliseconds at which the next alarm or ask is due. Only the leader proposes them."""
         return self.request_tracker.due_ms if self.leads and self.health.may_propose else _NEVER
 
     @property
     def at_rest(self) -> bool:
-        """Whether only Raft has something to do here, and everything is well."""
+        """Whether the replica is healthy and has no work outside of Raft."""
         stored = self.stored
         return (
             self.health is WELL
@@ -340,39 +343,39 @@ class ShardReplica:
 
     @property
     def is_used(self) -> bool:
-        """Whether clients may wait for what this replica applies."""
+        """Whether clients may be waiting for this replica to apply entries."""
         return self.leads or self.request_tracker.reads_wait or bool(self.fanout.documents)
 
     @property
     def answers_wait(self) -> bool:
-        """Whether `apply` has reads to answer, viewers to serve or parked documents to advance although no entry waits."""
+        """Whether `apply` has work even without new entries: waiting reads, unserved viewers or parked documents."""
         return self.request_tracker.answerable(self.applied) or bool(self.catching_up)
 
     @property
     def needs_housekeeping(self) -> bool:
-        """Whether the next housekeeping has work even if nothing happens until then."""
+        """Whether the next housekeeping pass has work even if nothing changes before then."""
         upgrades = self.cache.totals is not None and self.cache.totals.outdated
         return bool(self.cache.unsaved or self.cache.parked or self.incomplete or self.health.stalled or upgrades)
 
     @property
     def incomplete(self) -> bool:
-        """Whether something must be fetched from other replicas: a snapshot, the rest of one, or history."""
+        """Whether the replica must fetch data from its peers: a snapshot, the rest of one, or history."""
         return self.wants_snapshot or self.stored.partial is not None or self.stored.lacking is not None
 
     @property
     def reads_await_confirmation(self) -> bool:
-        """Whether reads wait for a round of heartbeats that confirms leadership."""
+        """Whether reads are waiting for a heartbeat round to confirm leadership."""
         return self.request_tracker.reads_await_confirmation
 
     @property
     def needs_step(self) -> bool:
-        """Whether the next `step` has work even if nothing arrives."""
+        """Whether the next `step` has work even without input."""
         return self.request_tracker.needs_step or (self.cache.totals is not None and self.cache.totals.busy)
 
-    # -- inputs: kept until the next step ----------------------------------------------------------------------------
+    # -- inputs: queued until the next step --------------------------------------------------------------------------
 
     def receive(self, sender: ReplicaId, node: NodeId, message: Message) -> None:
-        """Take a message that `node` sent for replica `sender`. The caller has checked that `members` admits this."""
+        """Queue a message that `node` sent for replica `sender`. The caller has checked it with `Members.admits`."""
         self.members.heard(sender, node)
         if not self._messages:
             self._messages = []
@@ -384,7 +387,7 @@ class ShardReplica:
     # -- step --------------------------------------------------------------------------------------------------------
 
     def step(self, now_ms: float, wall_ms: int, turn: ReadyBuilder) -> None:
-        """Process everything that arrived."""
+        """Process all queued input and expired timers."""
         if self._messages:
             messages, self._messages = self._messages, NO_ITEMS
             for sender, message in messages:
@@ -400,12 +403,12 @@ class ShardReplica:
         self.request_tracker.ask(now_ms, turn)
 
     def _count_on(self, totals: Totals, now_ms: float, turn: ReadyBuilder) -> None:
-        """Count documents for the aggregates that somebody has asked for, or watches."""
+        """Continue computing the aggregates that clients have queried or are watching."""
         try:
             if totals.count_on(now_ms):
                 self.request_tracker.ask_again()
         except CodeMissing:
-            self.request_tracker.ask_again()  # who waits is told so
+            self.request_tracker.ask_again()  # the waiting queries receive the error when they rerun
         except StorageDamaged as error:
             self.found_unreadable(error.message, turn)
         except ApplyHalted as error:
@@ -415,7 +418,7 @@ class ShardReplica:
     def _process(self, sender: ReplicaId, message: Message, now_ms: float, turn: ReadyBuilder) -> None:
         kind = type(message)
         if kind is TimeoutNow and not self.may_campaign:
-            return  # it would lead and serve nobody; the leader tries the next voter
+            return  # it could not serve as the leader, so let the leader try the next voter
         if isinstance(message, AppendEntriesReply) and message.rejected:
             short = short_log_of(self, sender, message)
             node = self.members.node_of(sender)
@@ -484,7 +487,7 @@ class ShardReplica:
         return effects
 
     def _follow_isolations(self, effects: Effects, commit_before: int) -> None:
-        """Keep followers from running an isolated command, and end a halt whose isolation was just committed."""
+        """Prevent followers from running an isolated command, and clear a halt whose isolation has just committed."""
         isolations, commit = self.isolations, self.raft.commit_index
         for sent in (effects.send_now, effects.send_after_persist):
             for place, (receiver, message) in enumerate(sent):
@@ -495,8 +498,9 @@ class ShardReplica:
             self.health = self.health.after(HealthEvent.DECISIONS_CHANGED)
 
     def silence(self, error: StorageDamaged, turn: ReadyBuilder) -> None:
-        """The log, or a message about it, contradicts Raft's guarantees. This replica takes no part in Raft any more. Other
-        shards of the node go on.
+        """Stop participating in Raft, because the log or a message about it violates Raft's guarantees.
+
+        The node's other shards continue.
         """
         self.health = self.health.after(HealthEvent.LOG_CONTRADICTED, error.message)
         if is_on_disk(error):
@@ -504,7 +508,7 @@ class ShardReplica:
         self.request_tracker.answer_all(turn)
 
     def tell_applied(self, leader: ReplicaId) -> AppliedItem:
-        """What this replica's apply did, for its leader to compare."""
+        """Return the digest of this replica's applied entries, for the leader to compare."""
         digest = self.digest
         digest.told = digest.index
         return AppliedItem(self.id, self.replica, leader, digest.origin, digest.index, digest.total)
@@ -521,7 +525,10 @@ class ShardReplica:
         self.handle(SnapshotFailed(peer), now_ms, turn)
 
     def _on_role_change(self, turn: ReadyBuilder) -> None:
-        """If leadership was lost, answer everybody who waits. What was proposed may still commit, so its outcome is unknown."""
+        """Fail all waiting operations if leadership was lost.
+
+        Proposed commands may still commit, so their outcome is unknown.
+        """
         self.retention = self.retention.forget_interrupted()
         if self.leads:
             self._must_campaign = False
@@ -533,19 +540,23 @@ class ShardReplica:
         self.request_tracker.answer_all(turn)
 
     def note_leader(self) -> None:
-        """Remember who leads the present term. Only leaders answer clients, so only they can have acknowledged a command."""
+        """Record the leader of the current term.
+
+        Only leaders respond to clients, so only they can have acknowledged a command.
+        """
         if self.raft.leader is not None:
             self.recent_leaders = (*self.recent_leaders[2 - 2 * LEADERS_KEPT :], self.raft.term, self.raft.leader)
 
     def hand_over(self, now_ms: float, turn: ReadyBuilder, wrong_clocks: Collection[ReplicaId]) -> None:
-        """Transfer leadership, because this leader may not serve. wrong_clocks: the voters whose clocks are wrong."""
+        """Transfer leadership, because this leader may not serve. `wrong_clocks` lists the voters whose clocks are skewed."""
         if self._leader_transfer is None:
             self._leader_transfer = LeaderTransfer()
         self._leader_transfer.attempt(self, now_ms, turn, wrong_clocks)
 
     def give_way(self, peer: ReplicaId, applied: LogIndex, now_ms: float, turn: ReadyBuilder) -> bool:
-        """Apply is stalled, and a peer says what it has applied. A new leader transfers leadership to one that is further: it
-        may have won only because it had the longest log. Returns whether it tried that.
+        """Transfer leadership to a peer that has applied more than this stalled replica. Return whether a transfer was tried.
+
+        Only a newly elected leader does this, because it may have won only by having the longest log.
         """
         gives = self.leads and self.request_tracker.led_term is None and applied > self.applied
         if gives:
@@ -553,7 +564,7 @@ class ShardReplica:
         return gives
 
     def stop(self, turn: ReadyBuilder) -> None:
-        """Take this replica down: answer everybody who waits here. It must not be used afterwards."""
+        """Shut the replica down and fail all waiting operations. It must not be used afterward."""
         self.health = self.health.after(HealthEvent.STOPPED)
         self._files.replica_left = self._files.has_news = True
         self.request_tracker.answer_all(turn)
@@ -563,14 +574,14 @@ class ShardReplica:
     # -- apply -------------------------------------------------------------------------------------------------------
 
     def apply(self, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], clock: Callable[[], float]) -> None:
-        """Apply committed entries until there are none or `expired()`. Then serve viewers and answer reads.
+        """Apply committed entries until none remain or `expired()` is true, then serve viewers and answer reads.
 
-        If there is no time for all viewers, the next call goes on with them, and everything else waits: the state that they are
-        shown must not change meanwhile.
+        If time runs out before all viewers are served, the next call finishes them before it does anything else, because the
+        state that they are shown must not change in between.
 
-        clock: monotonic milliseconds. It is read after answers that rest on a lease are computed.
+        clock: monotonic milliseconds. It is read after lease-based responses have been computed.
         """
-        self.cache.fresh = NO_ENTRIES  # what the last turn created is written by now
+        self.cache.fresh = NO_ENTRIES  # the previous turn's new documents are written by now
         if self.fanout.unfinished:
             self.fanout.flush(turn, expired)
             if self.fanout.unfinished:
@@ -594,34 +605,35 @@ class ShardReplica:
             self.compact(now_ms, turn)
 
     def set_room(self, no_room: str) -> None:
-        """no_room: why the node's disk takes no entries now; empty if it does."""
+        """Record whether the node's disk is full.
+
+        `no_room` is the reason why it accepts no entries, or empty if it has space.
+        """
         self.health = self.health.after(HealthEvent.ROOM_GONE if no_room else HealthEvent.ROOM_BACK, no_room)
 
     def _halt(self, error: ApplyHalted, turn: ReadyBuilder) -> None:
-        """This node cannot run a document's code outside of apply. Clients that wait ask the next leader."""
+        """Halt because this node cannot run a document's code outside of apply. Waiting clients retry at the next leader."""
         if not self.health.halted:
             self.health = self.health.after(HealthEvent.APPLY_FAILED, error.message)
         self.request_tracker.answer_all(turn)
 
     def found_unreadable(self, what: str, turn: ReadyBuilder) -> None:
-        """Stored state cannot be read. Stop serving; clients that wait ask the next leader."""
+        """Stop serving because the stored state is unreadable. Waiting clients retry at the next leader."""
         self.health = self.health.after(HealthEvent.STATE_UNREADABLE, what)
         self.request_tracker.answer_all(turn)
 
     def found_diverged(self, what: str, document: DocumentId, turn: ReadyBuilder) -> None:
-        """The majority has another state of this document.
+        """Stop serving because the majority has a different state for this document.
 
-        Commands in flight are still answered: they are in the log, and the answers of all other documents are right. Watches of
-        this document end, because what they showed may be contradicted.
+        Commands in flight still receive responses: they are in the log, and the responses for all other documents are correct.
+        Watches of this document end, because they may have shown an incorrect state.
         """
         self.health = self.health.after(HealthEvent.DIVERGENCE_FOUND, what)
         self.request_tracker.refuse_reads(turn)
         self.fanout.end_document(document, PositionRewound(f"{document} is taken over from its other replicas"), turn)
 
     def _note_damage(self, turn: ReadyBuilder) -> None:
-        """Operations that met damaged state were answered one by one. The damage concerns the whole replica, and so does code
-        that this node cannot run.
-        """
+        """Escalate unreadable state or unrunnable code to the whole replica. The operations that hit it have already failed."""
         unreadable, self.cache.unreadable = self.cache.unreadable, ""
         if unreadable:
             self.found_unreadable(unreadable, turn)
@@ -632,32 +644,33 @@ class ShardReplica:
     # -- housekeeping ------------------------------------------------------------------------------------------------
 
     def housekeep(self, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> bool:
-        """Write and evict documents. Called about once a second while something is unsaved or in memory; again in the next turn
-        if it returns False, because it stopped when `expired()`.
+        """Checkpoint and evict documents. Return False if `expired()` ended the pass, which then continues in the next turn.
+
+        This is called about once per second while any document is unsaved or in memory.
         """
         self.retry_apply()
         try:
             if self.on_metadata is not None:
                 self.on_metadata(self.cache.get(SYSTEM_SPACE, SYSTEM_KEY), turn)
-            if self.cache.totals is not None and not self.cache.unfinished:  # it counts housekeepings, not slices of them
+            if self.cache.totals is not None and not self.cache.unfinished:  # it counts whole passes, not slices
                 self.cache.totals.housekeep()
         except CodeMissing:
-            pass  # it is being fetched; the next housekeeping finds it
+            pass  # the code is being fetched, and a later pass will find it
         except StorageDamaged as error:
             self.found_unreadable(error.message, turn)
             return True
         except ApplyHalted as error:
             self._halt(error, turn)
         cut = self._compact_looked_at + self._compaction.every_entries - self._compaction.kept_entries
-        cut = LogIndex(cut if cut < self.applied else 0)  # earlier, documents in use would have to be written once more
+        cut = LogIndex(cut if cut < self.applied else 0)  # any earlier, and active documents would be written twice
         has_room = not self.health.no_room
         return self.cache.housekeep(now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
 
     def metadata_changed(self, isolated: list[Isolated]) -> bool:
-        """There is new code, or commands were isolated: apply may be able to go on. Returns whether it waited.
+        """Resume apply after a deployment or an isolation, which may have unblocked it. Return whether it was blocked.
 
-        isolated: by the system document, as releases before 0.4 do it. A replica that ran such a command has a state that no
-        other replica will have, so its state is replaced.
+        isolated: the commands that were isolated through the system document, as in releases before 0.4. A replica that ran one
+        has a state that no other replica will reach, so its state is replaced.
         """
         if isolated and any(item.shard == self.id and item.index <= self.raft.applied_index for item in isolated):
             self.health = self.health.after(HealthEvent.STATE_WRONG, "it had passed a command that is isolated now")
@@ -669,27 +682,27 @@ class ShardReplica:
         return waited
 
     def retry_apply(self) -> bool:
-        """What a stalled apply waits for may have arrived. Returns whether it was stalled."""
+        """Resume a stalled apply, because its code or documents may have arrived. Return whether it was stalled."""
         stalled = bool(self.health.stalled)
         if stalled:
             self.health = self.health.after(HealthEvent.RETRY)
         return stalled
 
     def save_all(self, turn: ReadyBuilder) -> None:
-        """Write all records, so that the stored shard stands at the applied index."""
+        """Write all checkpoints, so that the stored shard reflects the applied index."""
         if self.health.damaged:
             return
         self.cache.save_all(turn.batch)
         self.stored.save_metadata(ShardMetadata(self.time_ms), turn)
 
     def checkpoint(self, turn: ReadyBuilder) -> None:
-        """Write all records, and note that the replica needs no applied entry when it is opened again."""
+        """Write all checkpoints, and record that no applied entry needs to be replayed when the replica is reopened."""
         if not (self.health.damaged or self.health.failed):
             self.save_all(turn)
             self.cache.note_written(self.applied, turn.batch)
 
     def save_some(self, through: LogIndex, turn: ReadyBuilder) -> bool:
-        """Write some of the records that lack entries up to `through`. Returns whether that was the rest."""
+        """Write some of the checkpoints that are missing entries up to `through`. Return whether none remain."""
         if self.health.damaged:
             return True
         return self.cache.save_some(through, turn.batch)
@@ -697,14 +710,14 @@ class ShardReplica:
     def install(
         self, meta: SnapshotMeta, metadata: ShardMetadata, *, resets_log: bool, now_ms: float, turn: ReadyBuilder
     ) -> None:
-        """Replace this replica's state by the generation that was received. Apply continues after `meta`."""
+        """Replace this replica's state with the received snapshot. Apply continues after `meta`."""
         assert not self.leads, "a leader's state comes from its own log"
-        self.split_staging = None  # it copied records that are replaced now
+        self.split_staging = None  # the checkpoints that it copied are being replaced
         self._files.unread[self.id] = None
         self._files.replica_left = self._files.has_news = True
         self.stored.switch(meta, metadata, applied=self.applied, resets_log=resets_log, turn=turn)
         self.applied = meta.index
-        if not resets_log:  # else Raft learns of it with the snapshot
+        if not resets_log:  # otherwise Raft takes the index from the snapshot
             self.raft.applied_to(meta.index)
         self._compact_looked_at = meta.index
         self.applier.now_ms = 0
@@ -715,8 +728,11 @@ class ShardReplica:
         self.digest.restart(meta.index)
 
     def cut_old_log(self, now_ms: float, turn: ReadyBuilder) -> bool:
-        """Cut what was applied before the last call, however little it is. Returns whether anything was left of that."""
-        old, self._old = min(self._old, self.applied), self.applied  # a snapshot may have stood before the last call
+        """Truncate the entries that were applied before the previous call, however few.
+
+        Return whether the log still had any.
+        """
+        old, self._old = min(self._old, self.applied), self.applied  # a snapshot may have lowered the applied index
         lasts = old > self.log.snapshot.index
         if lasts and self.health.may_apply:
             self.retention = self.retention.forget_before(old)
@@ -725,17 +741,18 @@ class ShardReplica:
 
     @property
     def _snapshot_is_not_enough(self) -> bool:
-        """Whether voters must be able to go on from the log.
+        """Whether the log must be retained so that voters can catch up from it.
 
-        Doubt withholds snapshots. And a voter that is away may have the only other copy of a new shard, or of code that this
-        node lacks, in entries that it has not applied.
+        No snapshots are sent while a divergence is undecided. An offline voter may also hold the only other copy of a new
+        shard, or of code that this node is missing, in entries that it has not applied.
         """
         seeks_code = self.id == SYSTEM_SHARD and self.programs.seeks_code
         return bool(self.cache.doubted) or seeks_code or is_unconfirmed(self)
 
     def compact(self, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:
-        """Cut the log below what every record holds. Some of it is kept for followers that are a little behind, but nothing up
-        to `old`.
+        """Truncate the part of the log that all checkpoints include.
+
+        Some entries are retained for followers that lag slightly, but none up to `old`.
         """
         self._compact_looked_at = self.applied
         floor = LogIndex(max(self.applied - self._compaction.kept_entries, old or 0))

@@ -1,9 +1,9 @@
-"""Operations of clients at one replica, from their arrival until they are answered.
+"""Tracks client operations at one replica, from arrival to response.
 
-Commands wait while earlier entries are in flight, are proposed together, and wait until apply answers them. Reads and watches
-wait until leadership is confirmed, or are answered under a lease.
+Commands queue while earlier entries are in flight, are proposed as a batch, and receive their responses from apply. Reads and
+watches wait until leadership is confirmed, or are served under a lease.
 
-Invariant: every operation is answered exactly once. What is refused here was never logged.
+Invariant: every operation receives exactly one response. An operation that is rejected here was never logged.
 """
 
 from __future__ import annotations
@@ -64,16 +64,16 @@ READ_KINDS = frozenset((Kind.READ, Kind.WATCH, Kind.ARGUMENTS, Kind.PRESENT, Kin
 CONSISTENCIES = frozenset(Consistency)
 
 FEW = 8
-"""So many commands are proposed at once, unless some were slow lately."""
+"""Up to this many commands are proposed without admission control, unless recent commands were slow."""
 QUICK_MS = 5.0
-"""An entry with few commands that took no longer costs nobody anything."""
+"""An entry with few commands that is applied within this time is not charged to any sender's fair share."""
 
 
 @dataclass(frozen=True, slots=True)
 class TrackerDependencies:
-    """The node-wide collaborators of `RequestTracker`, and of the alarms and asks that it creates on a leader.
+    """The node-wide services that `RequestTracker` uses, along with the alarms and asks that it creates on a leader.
 
-    One instance serves all replicas of a node, so an idle shard pays for one reference.
+    All replicas of a node share one instance, so an idle shard stores only one reference.
     """
 
     metadata: MetadataCache
@@ -83,13 +83,13 @@ class TrackerDependencies:
 
 
 class RequestTracker:
-    """The operations of one replica's clients.
+    """Tracks the client operations at one replica, from arrival to response.
 
-    led_term: the term in which this replica leads, once it has applied an entry of that term. While it is None, commands are
-    refused.
-    clock: the time that the next proposal gets. It may be ahead of what is applied, so apply must never use it.
-    duties: what this leader does for its documents unasked. Exists while `led_term` is set.
-    shelf: exists while this replica leads and has documents moved to the archive or back.
+    led_term: the term in which this replica leads, set once it has applied an entry of that term. Commands are rejected while
+    it is None.
+    clock: the source of proposal timestamps. It may be ahead of the applied entries, so apply must never use it.
+    leader_tasks: the background tasks that this leader runs for its documents. Exists while `led_term` is set.
+    cold_storage: exists once this leader has started to offload documents to the archive or load them from it.
     """
 
     __slots__ = (
@@ -125,16 +125,16 @@ class RequestTracker:
         self._shared = shared
         self._replica = replica
         self._asks: Asks | None = None
-        """Exists while this replica leads and a worker has come."""
+        """Exists while this replica is the leader, once a worker has connected."""
         self._batcher = batcher
         self._applier = applier
         self._reader = reader
         self._fanout = fanout
         self._arrived: list[tuple[StreamKey, list[Operation]]] = NO_ITEMS
         self._ended: dict[StreamKey, None] = NO_ENTRIES
-        """Streams that ended while operations of them may be in `_arrived`. Their watches are not opened."""
+        """Closed streams that may still have operations in `_arrived`. Their watches are not opened."""
         self._in_hand: list[Waiting] = NO_ITEMS
-        """The operations that were in no queue when an unexpected exception was raised."""
+        """The operations that were being processed, and so were in no queue, when an unexpected exception was raised."""
         self._proposals = NOTHING_PROPOSED
         self._reads = WaitingReads(reader.waiting_watches)
         self._creations: Creations | None = None
@@ -143,18 +143,19 @@ class RequestTracker:
         self.led_term: Term | None = None
         self.cold_storage: ColdStorageQueue | None = None
 
-    # -- what the pump asks ------------------------------------------------------------------------------------------
+    # -- status for the node core ------------------------------------------------------------------------------------
 
     @property
     def at_rest(self) -> bool:
-        """Whether nobody waits or watches here, so that nothing happens until something arrives or is applied. Most replicas
-        are at rest after most events, and then nothing below is asked.
+        """Whether no operation is waiting and no watch is open, so that nothing happens until input arrives or is applied.
+
+        This is the fast path: it holds for most replicas after most events, and the node core then skips the checks below.
         """
         return not (self._arrived or self._reads or self._creations) and self._fanout.at_rest and self._proposes_nothing
 
     @property
     def _proposes_nothing(self) -> bool:
-        """Whether this leader has nothing to propose but what arrives."""
+        """Whether this leader has nothing to propose other than incoming commands."""
         admission, leader_tasks = self._proposals.admission, self.leader_tasks
         return (
             (leader_tasks is None or leader_tasks.at_rest)
@@ -167,12 +168,12 @@ class RequestTracker:
 
     @property
     def time_ms(self) -> int:
-        """The shard's time. No later proposal may have an earlier one."""
+        """The shard's time, which is the lower bound for the timestamp of any later proposal."""
         return max(self.clock.last_ms, self._applier.now_ms)
 
     @property
     def due_ms(self) -> float:
-        """When alarms or asks are due, in Unix milliseconds. Infinite while nothing can be proposed for them."""
+        """The Unix time in milliseconds at which the next alarm or ask is due. Infinite while nothing can be proposed."""
         alarms = self.leader_tasks.find(Alarms) if self.leader_tasks is not None else None
         if alarms is None:
             return math.inf
@@ -183,8 +184,9 @@ class RequestTracker:
 
     @property
     def deadline_ms(self) -> float:
-        """When documents must be told about connections or other documents, or commands have rested, by this node's clock.
-        Infinite while nothing can be proposed.
+        """The next deadline of connection tracking, the leader's tasks or admission control, on this node's clock.
+
+        It is infinite while nothing can be proposed.
         """
         deadline_ms = self._reader.connections.deadline_ms if self._reader.connections is not None else math.inf
         if self.leader_tasks is not None:
@@ -198,9 +200,9 @@ class RequestTracker:
 
     @property
     def watched(self) -> bool:
-        """Whether there are watches, open or not yet open, or questions that wait for another answer."""
+        """Whether there are open or pending watches, or live queries that are waiting for a change."""
         if self._arrived:
-            return True  # a watch may wait there behind entries in flight, when its document is back from the archive
+            return True  # a watch whose document was just loaded from the archive may be queued behind entries in flight
         creating = self._creations is not None and len(self._creations)
         connecting = self._reader.connections is not None and self._reader.connections.awaited
         totals = self._batcher.cache.totals
@@ -209,81 +211,84 @@ class RequestTracker:
 
     @property
     def needs_step(self) -> bool:
-        """Whether commands that waited for entries in flight, or reads whose lease had ended, can continue now."""
+        """Whether queued commands, or reads whose lease had expired, can proceed now."""
         waits = self._arrived or self._upgrades_wait or self._index_unread or self.has_connection_news or self._has_news
         waits = waits or self._cold_storage_waits or self._has_turn
         return bool(waits and not self._entries_in_flight) or self._reads.unasked
 
     @property
     def has_connection_news(self) -> bool:
-        """Whether documents must be told about connections now."""
+        """Whether documents must be notified of connection changes now."""
         urgent = self._reader.connections is not None and self._reader.connections.urgent
         return urgent and self._replica.serves and self.led_term is not None and self._replica.health.may_propose
 
     @property
     def _has_news(self) -> bool:
-        """Whether documents must be told about other documents now, or others about them."""
+        """Whether a leader task must exchange updates with other documents now."""
         urgent = self.leader_tasks is not None and self.leader_tasks.urgent
         return urgent and self._replica.serves and self._replica.health.may_propose
 
     @property
     def _cold_storage_waits(self) -> bool:
-        """Whether documents are to be shelved or brought back now."""
+        """Whether commands that offload or reload cold documents can be proposed now."""
         return self.cold_storage is not None and bool(self.cold_storage.commands) and self._refusal() is None
 
     @property
     def reads_await_confirmation(self) -> bool:
-        """Whether reads wait for a round of heartbeats that confirms leadership."""
+        """Whether reads are waiting for a heartbeat round to confirm leadership."""
         return self._reads.asked
 
     @property
     def reads_wait(self) -> bool:
-        """Whether a read waits until more is applied."""
+        """Whether a read is waiting for more entries to be applied."""
         return self._reads.waits
 
     def answerable(self, applied: LogIndex) -> bool:
-        """Whether `answer_reads` has something to do."""
+        """Whether `answer_reads` has work."""
         return self._fanout.unserved or self._reads.answerable(applied)
 
     @property
     def _index_unread(self) -> bool:
-        """Whether the leader has not looked up yet which alarms are due."""
+        """Whether the leader has yet to read the index of due alarms."""
         alarms = self.leader_tasks.find(Alarms) if self.leader_tasks is not None else None
         return alarms is not None and alarms.unread and self._replica.serves and self._replica.health.may_propose
 
     @property
     def _admission(self) -> Admission | None:
-        """See InflightProposals."""
+        """The admission controller, if one is active."""
         return self._proposals.admission
 
     @property
     def _has_turn(self) -> bool:
-        """Whether commands that waited for their turn can be proposed now."""
+        """Whether commands that admission control has queued can be proposed now."""
         return self._admission is not None and self._admission.ready(self._replica.applied)
 
     @property
     def _upgrades_wait(self) -> bool:
-        """Whether documents must be checked for newer code. Not while leadership is handed over: Raft takes no entries then."""
+        """Whether documents must be checked for newer code.
+
+        False during a leadership transfer, when Raft accepts no entries.
+        """
         touched = bool(self._batcher.cache.touched)
         return touched and self._replica.serves and self._replica.raft.transferring_to is None and self._refusal() is None
 
     @property
     def _entries_in_flight(self) -> bool:
-        """Whether new commands must wait: proposed entries are not committed yet, or a split is not applied yet."""
+        """Whether new commands must wait, because proposed entries are uncommitted or a split has not been applied."""
         replica = self._replica
         uncommitted = replica.raft.commit_index < replica.raft.last_index
-        # A leader whose Raft has stopped never learns of a commit. It must refuse commands instead.
+        # A leader whose Raft has stopped never learns of a commit, so it must reject commands instead of queueing them.
         return (uncommitted and replica.leads and replica.health.may_vote) or self._proposals.has_split
 
     # -- leadership --------------------------------------------------------------------------------------------------
 
     def lead(self, term: Term) -> None:
-        """This replica leads and has applied an entry of its term."""
+        """Start serving as the leader, after this replica has applied an entry of its term."""
         self.led_term = self._reader.term = term
         self.leader_tasks = self._new_leader_tasks()
 
     def stop_leading(self) -> None:
-        """Leadership ended, or a new term of it begins. Commands are refused until `lead`."""
+        """Reject commands until the next call to `lead`, because leadership has ended or a new term has started."""
         self.led_term = None
         self._reader.term = 0
         self.leader_tasks = None
@@ -291,13 +296,13 @@ class RequestTracker:
     # -- arrival -----------------------------------------------------------------------------------------------------
 
     def submit(self, stream: StreamKey, operations: list[Operation]) -> None:
-        """Keep operations for the next `take`."""
+        """Queue operations for the next `take`."""
         if not self._arrived:
             self._arrived = []
         self._arrived.append((stream, operations))
 
     def close_stream(self, stream: StreamKey, *, lost: bool = False) -> None:
-        """A client stream ended. Its watches end too, also those that are not open yet. lost: the stream may come back."""
+        """End the open and pending watches of a closed client stream. `lost` means that the stream may reconnect."""
         self.queue_due_questions()
         self._fanout.close_stream(stream, lost=lost)
         if self._batcher.cache.totals is not None:
@@ -310,7 +315,7 @@ class RequestTracker:
             self._ended[stream] = None
 
     def close_node(self, node: NodeId, before: float) -> None:
-        """The streams of a node's gateway with numbers below `before` ended. They may come back."""
+        """Close the streams of a node's gateway that are numbered below `before`. They may reconnect."""
         self.queue_due_questions()
         asking = self._batcher.cache.totals.standing if self._batcher.cache.totals is not None else NO_ITEMS
         for stream in dict.fromkeys((*self._fanout.streams, *self._reader.waiting_watches.streams, *asking)):
@@ -323,8 +328,9 @@ class RequestTracker:
             ]
 
     def queue_due_questions(self) -> None:
-        """Questions whose answers may be others now join the reads, where they can be cancelled. They need no confirmation that
-        this replica leads: what it has applied is no older than what their senders have.
+        """Move the live queries whose results may have changed to the read queue, where they can be cancelled.
+
+        They need no leadership confirmation, because this replica's applied state is no older than their clients' results.
         """
         totals = self._batcher.cache.totals
         if totals is not None and totals.due:
@@ -332,7 +338,7 @@ class RequestTracker:
             self._reads.add_confirmed(due)
 
     def node_silent(self, node: NodeId, turn: ReadyBuilder) -> None:
-        """A gateway's node is silent. What it waits to watch is refused, or its viewers would come after it has gone."""
+        """Reject the pending watches of an unresponsive gateway, which would otherwise become viewers after it is gone."""
         self._fanout.node_silent(node, turn)
         for stream, operation in self._reader.waiting_watches.cancel_watches_of(node):
             self._cancelled(stream, operation)
@@ -343,7 +349,7 @@ class RequestTracker:
                 self._arrived[place] = (stream, [each for each in asked if each.kind != Kind.WATCH])
 
     def take(self, now_ms: float, wall_ms: int, turn: ReadyBuilder) -> None:
-        """Process what arrived and what is due: propose commands if possible, and queue reads."""
+        """Process new operations and due timers: propose commands if possible, and queue reads."""
         time_ms = self.clock.read(now_ms, wall_ms)
         something_due = False
         if not self._proposes_nothing:
@@ -393,14 +399,14 @@ class RequestTracker:
         if not commands and not something_due and not self._upgrades_wait:
             return
         if self._entries_in_flight:
-            self._arrived = commands + self._arrived  # they wait, and are proposed together
+            self._arrived = commands + self._arrived  # they are proposed later, as one batch
         else:
             self._propose(commands, now_ms, wall_ms, turn)
             if self._creations is not None:
                 self._serve_created(turn.replies.pop(NOBODY, NO_ITEMS), turn)
 
     def _cancelled(self, stream: StreamKey, watch: Operation) -> None:
-        """This watch ended before it was open. Its document may have been told about it."""
+        """Clean up after a watch that ended before it opened. Its document may already have been notified of the connection."""
         if self._reader.connections is not None and watch.kind == Kind.WATCH:
             self._reader.connections.cancel(stream, watch)
 
@@ -439,7 +445,7 @@ class RequestTracker:
                 self._reader.run(stream, operation, turn, now_ms, unanswered)
                 self._await_records(unanswered.shelved, turn)
                 if unanswered.begun:
-                    self.submit(stream, [operation])  # the next step does the next slice
+                    self.submit(stream, [operation])  # the next step continues with the next slice
             else:
                 refuse(stream, operation, Unavailable("this replica's state is damaged", retry_after_ms=100), turn)
         elif not self._replica.serves:
@@ -447,24 +453,25 @@ class RequestTracker:
         elif operation.kind == Kind.PRESENT or (operation.kind == Kind.UPLOAD and operation.offset >= 0):
             self._reader.run(stream, operation, turn, now_ms, Unanswered())
         elif operation.kind == Kind.QUERY and operation.waits and 0 < operation.known_term == self.led_term:
-            operation.last_change = SOON  # what its sender has is from this leadership, so this answer is no older
+            operation.last_change = SOON  # the client's result is from this term, so the response cannot be older
             self._reads.add_confirmed([(stream, operation)])
         else:
             self._await_confirmation(stream, operation, turn)
 
     def _lacks(self, operation: Operation) -> bool:
-        """Whether a read names a position of a document that is not here. Once it is confirmed that this replica leads, there
-        is no such document.
+        """Whether a read requires a position of a document that this replica does not have.
+
+        Once leadership is confirmed, such a document is known not to exist.
         """
         if operation.consistency != Consistency.AT_LEAST:
             return False
         try:
             return not self._batcher.cache.has_living(operation.space, operation.key)
         except StorageDamaged:
-            return False  # the read finds that out
+            return False  # the read will report the corruption
 
     def _await_confirmation(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
-        """Answer a read, or refuse a command, once it is confirmed that this replica leads."""
+        """Queue a read, or the rejection of a command, until leadership is confirmed."""
         if not self._reads.add(stream, operation):
             refuse(stream, operation, Overloaded("too many reads wait", retry_after_ms=50), turn)
 
@@ -473,7 +480,7 @@ class RequestTracker:
     def _propose(
         self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, wall_ms: int, turn: ReadyBuilder
     ) -> None:
-        """Propose the commands that arrived, together with those that the leader itself makes for what is due."""
+        """Propose the new client commands together with the leader's own commands that are due."""
         refusal = self._refusal()
         if refusal is not None:
             refuse_all([*self._take_waiting(), *arrived], refusal, turn)
@@ -547,8 +554,7 @@ class RequestTracker:
     def _admit(
         self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, turn: ReadyBuilder
     ) -> list[tuple[StreamKey, list[Operation]]]:
-        """The commands that are proposed now. Others wait for their turn, or are refused because they would wait for too
-        long."""
+        """Return the commands to propose now. The others are queued, or rejected if they would wait too long."""
         admission = self._admission
         if admission is None or admission.calm(now_ms):
             few = len(arrived) <= FEW and sum([len(operations) for _, operations in arrived]) <= FEW
@@ -569,7 +575,7 @@ class RequestTracker:
         return proposals.admission
 
     def _take_waiting(self) -> list[tuple[StreamKey, list[Operation]]]:
-        """The commands that wait for their turn. They do so no longer."""
+        """Remove and return the commands that admission control has queued."""
         admission = self._admission
         if admission is None:
             return NO_ITEMS
@@ -577,7 +583,7 @@ class RequestTracker:
         return admission.take_all()
 
     def _refusal(self) -> ClusterError | None:
-        """Why no command can be proposed here now; None if one can."""
+        """Return the error that prevents this replica from proposing now, or None if it can propose."""
         replica = self._replica
         if not replica.serves:
             return self._not_leader()
@@ -607,7 +613,7 @@ class RequestTracker:
         return self._proposals
 
     def proposed_at(self, index: LogIndex, term: Term) -> Proposed | None:
-        """The proposal that is entry `index`, which is about to be applied; None if it was not proposed here."""
+        """Return the proposal for entry `index`, which is about to be applied, or None if this replica did not propose it."""
         proposed = self._proposals.at(index)
         assert proposed is None or proposed.term == term, "what this leader proposed is what was committed"
         if proposed is not None:
@@ -615,7 +621,7 @@ class RequestTracker:
         return proposed
 
     def applied(self, proposed: Proposed, turn: ReadyBuilder) -> None:
-        """An entry that was proposed here is applied, and its commands are answered."""
+        """Finish a local proposal after its entry has been applied and its responses have been produced."""
         self._proposals.applied(proposed)
         self._account_for(proposed.commands)
         self._batcher.forget_creations(proposed.commands)
@@ -627,12 +633,12 @@ class RequestTracker:
             leader_task.concluded(proposed.commands)
         if self._reader.connections is not None:
             for stream, watch in self._reader.connections.concluded(proposed.commands, replies, turn):
-                self._await_confirmation(stream, watch, turn)  # its document was told about the connection
+                self._await_confirmation(stream, watch, turn)  # its document has been notified of the connection
         if self.cold_storage is not None:
             self._try_again(self.cold_storage.concluded(proposed.commands))
 
     def _account_for(self, commands: list[LogCommand]) -> None:
-        """Charge those who sent the commands that were just applied."""
+        """Charge the time spent on the applied commands to their senders."""
         shares, admission = self._shared.shares, self._admission
         now_ms = shares.clock()
         took_ms = now_ms - shares.began_ms
@@ -641,14 +647,14 @@ class RequestTracker:
             shares.charge(now_ms, took_ms, shares.costs())
             if self._replica.leads:
                 self._get_admission().applied(now_ms, took_ms, {command.space for command in commands})
-        shares.ran = NO_ITEMS  # its documents may leave memory
+        shares.ran = NO_ITEMS  # allow the documents to be evicted
 
     def changed(self, live: LiveDocument, turn: ReadyBuilder) -> None:
-        """Commands changed this document."""
+        """Notify the leader's tasks that commands have changed this document."""
         if self.leader_tasks is not None:
             self._note(live, self.leader_tasks, turn)
             if not live.code_revision and live.id in self._fanout.documents:
-                self._batcher.cache.touch(live.id)  # it may be thawed, and have missed new code while it was frozen
+                self._batcher.cache.touch(live.id)  # it may have been thawed after missing a deployment
             if self._asks is not None:
                 self._asks.changed(live, self.time_ms, turn)
 
@@ -657,39 +663,39 @@ class RequestTracker:
         return LeaderTasks(cache, self._replica.raft.term, Alarms(cache, self._shared.metadata, self._shared.usage))
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:
-        """A document was used or changed: see what is to be done for it."""
+        """Schedule any background work for a document that was used or changed."""
         leader_tasks.changed(live)
         if live.instance is not None and live.instance.connections is not None:
             self._fanout.end_unheard(live.id, turn)
             self._reader.get_connections().changed(live)
 
-    # -- shelved documents -------------------------------------------------------------------------------------------
+    # -- cold documents ----------------------------------------------------------------------------------------------
 
     def get_cold_storage(self) -> ColdStorageQueue:
-        """What is on its way between this shard and the archive; created on first use. Only for the leader."""
+        """Return the queue of documents moving to or from the archive, creating it on first use. Only the leader calls this."""
         if self.cold_storage is None:
             self.cold_storage = ColdStorageQueue(self._batcher.cache, self._reader.waiting_watches)
         return self.cold_storage
 
     def is_used(self, name: tuple[str, str], since_ms: float) -> bool:
-        """Whether a document was used since then, by this node's clock, or is watched, followed or compared."""
+        """Whether a document is watched, subscribed to or held, or was used after `since_ms` on this node's clock."""
         cache, live = self._batcher.cache, self._batcher.cache.peek(*name)
         if live is not None and (live.touched_ms > since_ms or live.first_unsaved):
             return True
         return name in cache.held or self._fanout.shows(name)
 
     def refuse_shelved(self, names: list[tuple[str, str]], error: ClusterError, turn: ReadyBuilder) -> None:
-        """The records of these documents do not come back now."""
+        """Fail the operations that are waiting for these cold documents, which cannot be loaded now."""
         if self.cold_storage is not None:
             refuse_all([(stream, [operation]) for stream, operation in self.cold_storage.release(names)], error, turn)
 
     def use_again(self, name: tuple[str, str]) -> None:
-        """Nothing brings this document back now, for example because it is here. Those who wait for it try again."""
+        """Retry the operations waiting for a document that no load is pending for, for example because it is no longer cold."""
         if self.cold_storage is not None:
             self._try_again(self.cold_storage.release([name]))
 
     def _await_records(self, shelved: list[Waiting], turn: ReadyBuilder) -> None:
-        """Operations that met shelved documents wait until these are back."""
+        """Queue operations on cold documents until the documents are loaded from the archive."""
         for stream, operation in shelved:
             try:
                 if not self._replica.serves:
@@ -705,7 +711,7 @@ class RequestTracker:
                 refuse(stream, operation, error, turn)
 
     def _try_again(self, waited: list[Waiting]) -> None:
-        """What these operations waited for has happened. They come before those that have arrived since."""
+        """Requeue operations whose wait is over, ahead of those that have arrived since."""
         again = [(stream, [operation]) for stream, operation in waited]
         if again and self._admission is not None:
             commands = [asked for asked in again if asked[1][0].kind in COMMAND_KINDS]
@@ -718,28 +724,29 @@ class RequestTracker:
 
     @property
     def splitting(self) -> bool:
-        """Whether an entry that splits the shard was proposed here and is not applied yet."""
+        """Whether this replica has proposed a split that has not been applied yet."""
         return self._proposals.has_split
 
     def propose_split(self, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
-        """Append the entry that splits the shard. Commands wait until it is applied. False when Raft refuses it."""
+        """Propose the entry that splits the shard. Commands wait until it is applied. Return False if Raft rejects it."""
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is not None:
             self._note_proposed(Proposed(ticket.first, ticket.term, [], []))
         return ticket is not None
 
     def propose_time(self, now_ms: float, wall_ms: float, turn: ReadyBuilder) -> None:
-        """Append an entry without commands. When it is applied, every replica knows that no command comes that is earlier."""
+        """Propose an empty entry to advance the shard's time. Once it is applied, no later command has an earlier timestamp."""
         if self._refusal() is not None or self._entries_in_flight:
-            return  # what is in the log will do, or the next attempt
+            return  # the entries in flight or the next attempt will advance it
         payload, origins, commands = self._batcher.entry_of([], self.clock.keep(now_ms, wall_ms))
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is not None:
             self._note_proposed(Proposed(ticket.first, ticket.term, origins, commands))
 
     def propose_now(self, command: LogCommand, now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
-        """Append a command of the leader itself in an entry of its own, also for a held document. Returns the entry's index;
-        None if nothing can be proposed now.
+        """Propose one of the leader's own commands in a separate entry, even for a held document.
+
+        Return the entry's index, or None if nothing can be proposed now.
         """
         if self._refusal() is not None or self.splitting:
             return None
@@ -751,10 +758,10 @@ class RequestTracker:
         return ticket.first
 
     def split_applied(self, index: LogIndex, turn: ReadyBuilder, *, moved: bool) -> None:
-        """The entry that splits the shard is applied.
+        """Finish the proposal of a split after its entry has been applied.
 
-        moved: this replica leads, and documents have left. Then everybody who waits must ask again, except for commands to
-        documents that are still here.
+        moved: whether this replica is the leader and documents have moved to the child shard. All waiting operations must then
+        be retried, except queued commands for documents that remain in this shard.
         """
         proposed = self._proposals.at(index)
         if proposed is not None:
@@ -776,7 +783,7 @@ class RequestTracker:
     # -- reads and watches -------------------------------------------------------------------------------------------
 
     def ask(self, now_ms: float, turn: ReadyBuilder) -> None:
-        """Ask Raft to confirm leadership: once for all reads that wait, or at once for those that a lease may answer."""
+        """Ask Raft to confirm leadership: in one round for all waiting reads, or immediately for those that a lease covers."""
         relay = self.leader_tasks.find(OutboxRelay) if self.leader_tasks is not None else None
         if relay is not None and relay.questions:
             questions, relay.questions = relay.questions, []
@@ -787,7 +794,7 @@ class RequestTracker:
         self._tell_outbox_relay(turn, now_ms)
 
     def _confirm_leadership(self, now_ms: float, turn: ReadyBuilder) -> None:
-        """Ask Raft for all reads that arrived."""
+        """Submit the newly arrived reads to Raft."""
         if self._replica.raft.lease_holds(now_ms):
             context = self._reads.begin(by_lease=True)
             if context is not None:
@@ -798,7 +805,7 @@ class RequestTracker:
                 self._replica.handle(Read(context, by_lease=False), now_ms, turn)
 
     def confirm_reads(self, effects: Effects, turn: ReadyBuilder) -> None:
-        """Raft says which reads may be answered, and which can no longer be."""
+        """Release the reads that Raft has confirmed, and redirect those that it has rejected."""
         for context, index in effects.reads_ready:
             self._reads.confirm(context, index)
         for context, index in effects.reads_leased:
@@ -809,8 +816,11 @@ class RequestTracker:
     def answer_reads(
         self, applied: LogIndex, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], clock: Callable[[], float]
     ) -> None:
-        """Answer the confirmed reads that need no entry after `applied`, until there are none or `expired()`. After a change of
-        leader thousands of viewers come back at once. clock: monotonic milliseconds.
+        """Answer the confirmed reads that need no entry after `applied`, until none remain or `expired()` is true.
+
+        The work is time-sliced because thousands of viewers reconnect simultaneously after a leader change.
+
+        clock: monotonic milliseconds.
         """
         self._reader.upgrades = self._batcher.upgrades
         unanswered = Unanswered(confirmed=True)
@@ -830,7 +840,7 @@ class RequestTracker:
         self._tell_outbox_relay(turn, now_ms)
 
     def _tell_outbox_relay(self, turn: ReadyBuilder, now_ms: float) -> None:
-        """Pass on what this leader has asked of itself."""
+        """Pass the responses to this leader's queries of its own shard back to the outbox relay."""
         relay = self.leader_tasks.find(OutboxRelay) if self.leader_tasks is not None and ITSELF in turn.replies else None
         if relay is not None:
             relay.arrived(turn.replies.pop(ITSELF), now_ms)
@@ -838,7 +848,7 @@ class RequestTracker:
     def _answer_some(
         self, reads: list[Waiting], turn: ReadyBuilder, now_ms: float, expired: Callable[[], bool], unanswered: Unanswered
     ) -> int:
-        """Answer these reads, or the first of them if documents are so large that the time is over. Returns how many."""
+        """Answer these reads in order, and return how many were answered. Large documents may use up the time slice early."""
         try:
             return self._answer_until(reads, turn, now_ms, expired, unanswered)
         except Exception:
@@ -871,10 +881,10 @@ class RequestTracker:
     def _answer_by_lease(
         self, reads: list[Waiting], now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], clock: Callable[[], float]
     ) -> None:
-        """Answer reads if the lease still holds after the answers are computed.
+        """Answer reads, provided that the lease still holds after the responses have been computed.
 
-        This process may have been paused since the lease was checked. Meanwhile another leader may have been elected, and may
-        have taken writes that the answers lack. So the clock is read again, after the computation.
+        The process may have been paused since the lease was checked, and a new leader may have accepted writes that the
+        responses do not reflect. The clock is therefore read again after the computation.
         """
         computed, unanswered = ReadyBuilder(), Unanswered(confirmed=True)
         answered = self._answer_some(reads, computed, now_ms, expired, unanswered)
@@ -890,13 +900,14 @@ class RequestTracker:
                 turn.reply(stream, reply)
 
     def ask_again(self) -> None:
-        """What reads were held for has happened."""
+        """Rerun all held reads, because the condition that they were waiting for has been met."""
         self._reads.release_all()
 
     def _release_reads(self, commands: list[LogCommand]) -> None:
-        """These commands are applied or refused, and so are the upgrades among them. Run the reads again that waited for their
-        documents. No upgrade may come for some others, so a few of them run too, and all when the leader has looked at every
-        document that was used.
+        """Rerun the reads that were waiting for the documents of these commands, which have been applied or rejected.
+
+        The commands include upgrades. Other held documents may never get an upgrade, so a few of their reads are rerun too, and
+        all of them once the leader has checked every recently used document.
         """
         held = self._reads.held
         if held and self._batcher.cache.touched:
@@ -906,9 +917,7 @@ class RequestTracker:
             self._reads.release_all()
 
     def _keep_waiting(self, unanswered: Unanswered, turn: ReadyBuilder) -> None:
-        """Reads wait until an entry with the upgrade of their document is applied, until it is back from the archive, or until
-        it is created.
-        """
+        """Queue the reads that must wait for their document to be upgraded, loaded from the archive or created."""
         if unanswered.begun:
             self._reads.go_on(unanswered.begun)
         if unanswered.outdated:
@@ -918,9 +927,7 @@ class RequestTracker:
             self._create_missing(unanswered.missing, turn)
 
     def _create_missing(self, missing: list[tuple[StreamKey, Operation, Reply]], turn: ReadyBuilder) -> None:
-        """Reads and watches of documents that never existed wait for their creation, if the document's class creates on use.
-        All others are answered.
-        """
+        """Create missing documents whose class is created on first use, and queue their reads and watches. Fail the others."""
         for stream, operation, reply in missing:
             try:
                 if not self._batcher.creates_missing(operation.space, operation.key):
@@ -936,7 +943,7 @@ class RequestTracker:
                 self.submit(NOBODY, [creation])
 
     def _serve_created(self, replies: list[Reply], turn: ReadyBuilder) -> None:
-        """Queue the reads whose document was created. `replies` are those to commands that the leader itself made."""
+        """Queue the reads whose document has been created. `replies` are the responses to the leader's own commands."""
         assert self._creations is not None, "only called while something is created"
         for (stream, operation), failure in self._creations.concluded(replies):
             if failure is not None:
@@ -949,24 +956,24 @@ class RequestTracker:
     # -- the end of leadership ---------------------------------------------------------------------------------------
 
     def refuse_reads(self, turn: ReadyBuilder) -> None:
-        """The state here may not be shown any more. Clients find the next leader."""
+        """Redirect all reads to the next leader, because this replica's state may no longer be served."""
         redirect(self._take_reads(), "", turn)
         if self._creations is not None:
             redirect(self._creations.refuse_all(), "", turn)
         if self.leader_tasks is not None and self.leader_tasks.find(OutboxRelay) is not None:
-            self.leader_tasks.begin(OutboxRelay)  # it had asked something too
+            self.leader_tasks.begin(OutboxRelay)  # restart it, because its queries were dropped too
 
     def _take_reads(self) -> list[Waiting]:
-        """Take all reads that are not answered, also those that wait for another answer."""
+        """Remove and return all unanswered reads, including live queries that are waiting for a change."""
         totals = self._batcher.cache.totals
         return [*self._reads.refuse_all(), *(totals.end() if totals is not None else ())]
 
     def answer_all(self, turn: ReadyBuilder) -> None:
-        """Answer everybody who waits here, because this replica can no longer learn how their operations end."""
+        """Fail all waiting operations, because this replica can no longer learn their outcomes."""
         self._batcher.reset()
         self._proposals.lose(turn)
         if self.leader_tasks is not None:
-            self.leader_tasks = self._new_leader_tasks()  # it still leads, and may serve again
+            self.leader_tasks = self._new_leader_tasks()  # it is still the leader, and may serve again
         if self._asks is not None:
             self._asks.end(failure_of(self._not_leader()), turn)
             self._asks = None
@@ -984,7 +991,7 @@ class RequestTracker:
             redirect(self._reader.connections.refuse_all(), self._replica.leader_node or "", turn)
             self._reader.connections = None
             if self.led_term is not None:
-                self._reader.get_connections()  # it still leads, and begins again when it may serve
+                self._reader.get_connections()  # it is still the leader, and resumes when it may serve
         if len(self._fanout):
             self._fanout.end_all(self._not_leader(), turn)
 
@@ -992,7 +999,7 @@ class RequestTracker:
         self._in_hand = [*self._in_hand, *[(stream, operation) for stream, operations in arrived for operation in operations]]
 
     def abandon(self, turn: ReadyBuilder) -> None:
-        """`answer_all` after an unexpected exception. It also answers the operations that the exception has interrupted."""
+        """Fail all waiting operations after an unexpected exception, including those that the exception interrupted."""
         self.stop_leading()
         self.answer_all(turn)
         answered = {(stream, reply.id) for stream, replies in turn.replies.items() for reply in replies}

@@ -1,10 +1,10 @@
-"""Finds what is still usable of a replica whose log is damaged. Its records may be the last copy of the shard.
+"""Recovers the usable data of a replica whose log is corrupt, because its checkpoints may be the last copy of the shard.
 
-The records contain all entries up to some index, so the log is cut behind the damaged entries up to there, and nothing is lost.
-A later damaged entry ends the log. Records that were saved after that entry stay as they are: they are ahead of the log, as
-after a snapshot.
+The checkpoints include all entries up to some index. Corrupt entries up to that index are truncated from the start of the log,
+and nothing is lost. A later corrupt entry becomes the end of the log. Checkpoints that were written after that entry are kept,
+and are then ahead of the log, as after a snapshot.
 
-Invariant: a salvage changes no record.
+Invariant: a salvage never modifies a checkpoint.
 """
 
 from __future__ import annotations
@@ -38,7 +38,11 @@ SCAN_BYTES = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Unsalvageable:
-    """A replica that cannot be opened at all. line, saved: the newest line and entry that can still be found."""
+    """The description of a corrupt replica that cannot be salvaged.
+
+    why: the reason.
+    line, saved: the latest log lineage and entry of which any trace remains.
+    """
 
     why: str
     line: int
@@ -46,19 +50,25 @@ class Unsalvageable:
 
 
 class Salvage:
-    """The replica that `write` makes of the stored data. first: see `open_replica`. Raises StorageDamaged if there is none.
+    """A plan for turning a replica with a corrupt log into one that can be opened. `write` carries it out.
 
-    applied: all records contain the entries up to here. saved: no record contains a later entry than this, or than the log.
-    last_index, last_term, configuration: of the log that remains. splits: the hash and the entry of each one after `applied`.
-    damaged_through: the last entry that is deleted from the end of the log; 0 if none is.
-    is_lossless: whether cutting the log removes all damage, so that the replica still knows its votes and all its entries.
+    Raises StorageDamaged if the replica cannot be salvaged.
+
+    first: see `open_replica`.
+    applied: all checkpoints include the entries up to this index.
+    saved: no checkpoint includes an entry that is later than both this index and the log.
+    last_index, last_term, configuration: the end of the remaining log.
+    splits: the split point and log index of each split after `applied`.
+    damaged_through: the last entry that is deleted from the end of the log, or 0 if none is.
+    is_lossless: whether truncating the start of the log removes all corruption, so that the replica keeps its vote and all its
+    entries.
     """
 
     def __init__(self, engine: Engine, shard: ShardId, first: Configuration) -> None:
         self._engine, self._shard = engine, shard
         log, knows_votes = ShardLog.open_damaged(engine, shard)
         self.records = records = RecordStore(engine, shard)
-        Isolations(records, log)  # the replica cannot be opened if one of these notes is damaged
+        Isolations(records, log)  # raises if this metadata is corrupt, because the replica could not be opened
         Amnesia(records, 0)
         if damage := records.transfer_note(keys.SHARD_DAMAGED):
             raise StorageDamaged(damage.decode(errors="replace"), shard=shard)
@@ -78,12 +88,12 @@ class Salvage:
         line, self.saved = (0, self.applied) if self.is_lossless else _newest_in(records)
         self._cut = max([log.snapshot.index, *[index for index in damaged if index <= self.applied]])
         if self.saved > self.last_index or self.applied > log.last_index:
-            self._cut = self.applied  # the log no longer leads to these records, so new replicas must get a snapshot
+            self._cut = self.applied  # the log no longer leads to these checkpoints, so new replicas need a snapshot
         if line > self.configuration.lineage.line or (self.saved > self.last_index and not self._cut):
             raise StorageDamaged(f"the log of shard {shard} lacks entries without which its records are useless", shard=shard)
 
     def _read(self, log: ShardLog) -> list[LogIndex]:
-        """Read the entries that remain. Returns the damaged ones, up to the first one that ends the log."""
+        """Scan the log, and return the indexes of the corrupt entries up to the first one after `applied`."""
         damaged, timed = [], b""
         for index, payload in log.checked_entries():
             if payload is None:
@@ -101,8 +111,9 @@ class Salvage:
         return damaged
 
     def write(self, batch: Batch) -> None:
-        """Remove the damaged entries. The replica can be opened when the batch is written. Unless the salvage is lossless, it
-        has forgotten what it promised, and needs a new id.
+        """Remove the corrupt entries, so that the replica can be opened once the batch is written.
+
+        Unless the salvage is lossless, the replica has lost votes or acknowledged entries and needs a new ID.
         """
         log, _ = ShardLog.open_damaged(self._engine, self._shard)
         configured = max(index for index in self._configurations if index <= self._cut)
@@ -121,8 +132,8 @@ class Salvage:
             self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
 
     def _note_gap(self, batch: Batch) -> None:
-        """Note a cut of entries that the archive lacks. A new line would otherwise count on its parent to have them."""
-        with suppress(StorageDamaged, msgspec.DecodeError):  # without the note, nothing counts as archived
+        """Record a gap if unarchived entries are truncated. A new log lineage would otherwise expect them in its parent."""
+        with suppress(StorageDamaged, msgspec.DecodeError):  # without stored progress, nothing counts as archived
             body = self.records.transfer_note(keys.SHARD_ARCHIVED)
             archived = None if body is None else msgspec.msgpack.decode(body, type=Archived)
             if archived is not None and max(archived.through, archived.base) < self._cut:
@@ -130,15 +141,17 @@ class Salvage:
                 self.records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(with_gap))
 
     def _cut_histories(self, batch: Batch) -> None:
-        """Delete the commands that a history has and its record lacks. Replay adds those again that the log still has."""
+        """Delete the history rows that are ahead of their checkpoints. Replay restores those whose entries are still in the
+        log.
+        """
         history = HistoryStore(self._engine, self._shard)
         for document, head in _heads(self.records):
-            with suppress(StorageDamaged):  # whoever reads that history is told
+            with suppress(StorageDamaged):  # a later read of that history reports the corruption
                 if (row := history.last(document)) is not None and row.last > (head.epoch, head.index):
                     history.cut(batch, document, head.epoch, head.index + 1)
 
     def _lacking(self) -> Lacking:
-        """The note that tells the replica how far its records are ahead of its log."""
+        """Return the stored range that records how far the checkpoints are ahead of the log."""
         first = LogIndex(0)
         with suppress(StorageDamaged):
             body = self.records.transfer_note(keys.SHARD_LACKING)
@@ -150,7 +163,7 @@ ReadSalvage = Callable[[ShardId, Configuration], Salvage | Unsalvageable]
 
 
 def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvage | Unsalvageable:
-    """Examine a replica that does not run. This reads its log, and possibly all its records. It changes nothing."""
+    """Examine a stopped replica without modifying it. This reads its log and possibly all of its checkpoints."""
     try:
         return Salvage(engine, shard, first)
     except StorageDamaged as error:
@@ -158,7 +171,7 @@ def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvag
 
 
 def _remains(engine: Engine, shard: ShardId, why: str) -> Unsalvageable:
-    """Every part may be damaged, so each one that can be read counts."""
+    """Describe an unsalvageable replica from whichever parts of its storage are still readable."""
     line, saved = 0, LogIndex(0)
     with suppress(StorageDamaged):
         saved = last_stored_entry(engine, shard)
@@ -172,7 +185,7 @@ def _remains(engine: Engine, shard: ShardId, why: str) -> Unsalvageable:
 
 
 def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
-    """The newest line and the newest entry that the records show."""
+    """Return the latest log lineage and the latest entry that any checkpoint reflects."""
     line, index = 0, int(max(records.written_through(), records.newest_saved()))
     for _, head in _heads(records):
         line, index = max(line, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)
@@ -180,7 +193,7 @@ def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
 
 
 def _heads(records: RecordStore) -> Iterator[tuple[DocumentId, CheckpointHead]]:
-    """Raises StorageDamaged."""
+    """Yield the header of every checkpoint. Raises StorageDamaged."""
     after = b""
     while pieces := records.scan_all(records.generation, after, SCAN_BYTES):
         yield from [(keys.document_of(name), decode_head(body)) for name, body in pieces]

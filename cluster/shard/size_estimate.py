@@ -1,7 +1,7 @@
-"""Counts the documents and bytes of a shard, one piece at a time, and finds the key hash that halves it.
+"""Counts the documents and bytes of a shard incrementally, and finds the key hash that splits it in half.
 
-Records are stored in the order of names, and names are independent of key hashes. So any range of records is a fair sample of
-the whole interval, and a small part of a large shard is enough to find its middle.
+Checkpoints are stored in name order, which is independent of hash order. Any range of checkpoints is therefore an unbiased
+sample of the hash range, and a small part of a large shard is enough to find its median.
 """
 
 from __future__ import annotations
@@ -12,11 +12,16 @@ from cluster.shardmap.split import SplitPoint, find_split_point
 from cluster.storage.keys import document_of
 
 SAMPLE_MAX = 16_384
-"""Documents from which the middle is computed. The error is then below one percent of the shard."""
+"""The number of documents sampled for the split point. The error is then below one percent of the shard."""
 
 
 class SizeEstimate:
-    """documents, bytes: counted so far. after: the name of the last record. complete: whether there are no more."""
+    """An incremental scan that measures a shard's size and samples its key hashes to find a split point.
+
+    documents, bytes: the totals so far.
+    after: the name of the last checkpoint that was counted.
+    complete: whether the scan has finished.
+    """
 
     __slots__ = ("_sample", "after", "bytes", "complete", "documents")
 
@@ -28,7 +33,7 @@ class SizeEstimate:
         self._sample: list[tuple[int, int]] = []
 
     def take(self, pieces: list[Piece]) -> None:
-        """Count the next records after `after`. An empty list is the end."""
+        """Count the checkpoints that follow `after`. An empty list ends the scan."""
         if not pieces:
             self.complete = True
             return
@@ -40,5 +45,5 @@ class SizeEstimate:
             self._sample.append((key_hash(document.space, document.key), len(name) + len(body)))
 
     def middle(self, start: int, end: int) -> SplitPoint:
-        """Where to split the interval that contains them, so that both halves have about as many bytes."""
+        """Return the point that splits the hash range into two halves of about the same size in bytes."""
         return find_split_point(self._sample, start, end)

@@ -1,15 +1,15 @@
-"""Splits a shard: what every replica does when it applies the entry of the split.
+"""Proposes and applies the log entry that splits a shard.
 
-All of it is in one batch. Documents with a key hash from the split point on leave, with their sessions, alarms and asks. A
-replica of the new shard begins on this node with them. Its log continues after the same entry, in the same term and with the
-same members, so the entry indexes in the records stay valid.
+Each replica applies the split in one atomic batch. Documents whose key hash is at or above the split point move to the child
+shard, with their sessions, alarms and asks, and a replica of the child is created on the same node. The child's log continues
+after the split entry, with the same term and members, so the log indexes in the checkpoints stay valid.
 
-The leader keeps the waiting commands for documents that stay. Clients must send all other operations again, as after a change
-of leader. While the entry is in flight the leader proposes no commands. So the log has no command after the entry for a
-document that left.
+The leader keeps the queued commands for documents that remain. Clients must retry all other operations, as after a leader
+change. The leader proposes no commands while the split entry is in flight, so no later entry has a command for a document that
+moved.
 
-Invariant: the new shard exists on this node if and only if the old one is split here, because one batch stores both. Only a
-recovery can load it earlier (`SplitStaging.superseded`).
+Invariant: the child exists on this node if and only if the parent has been split on this node, because one batch stores both.
+Only a recovery can load the child earlier (`SplitStaging.superseded`).
 """
 
 from __future__ import annotations
@@ -37,8 +37,10 @@ if TYPE_CHECKING:
 
 
 class Child(Struct, frozen=True):
-    """The replica of the new shard on this node. The pump opens it when this turn's batch is written. leads: whether this node
-    leads the old shard. copied_through: see DocumentCache.
+    """The local replica of a shard that a split has just created. The node core opens it once this turn's batch is written.
+
+    leads: whether this node leads the parent shard.
+    copied_through: see `DocumentCache`.
     """
 
     split: Split
@@ -51,14 +53,14 @@ class Child(Struct, frozen=True):
 
 
 def prepare(replica: ShardReplica, split: Split) -> SplitStaging:
-    """Begin to copy the documents that a planned split moves, unless that has begun."""
+    """Start copying the documents that a planned split moves, unless copying has already started."""
     if replica.split_staging is None or replica.split_staging.split != split:
         replica.split_staging = replica.stored.prepare(split)
     return replica.split_staging
 
 
 def obstacle(replica: ShardReplica) -> str:
-    """Why the leader of a shard must not split it now; empty if it may."""
+    """Return the reason why the leader cannot split its shard now, or an empty string if it can."""
     raft, staging = replica.raft, replica.split_staging
     if not replica.serves or replica.request_tracker.led_term is None or not replica.health.may_propose:
         return "its leader is catching up"
@@ -70,7 +72,7 @@ def obstacle(replica: ShardReplica) -> str:
         return "its replicas are changing"
     if raft.transferring_to is not None:
         return "it is being handed over"
-    if replica.stored.expects_history:  # else all replicas of the new shard might lack theirs
+    if replica.stored.expects_history:  # otherwise no replica of the child might have the full history
         return "its leader still gets history"
     if replica.cache.held:
         return "documents are parked, or compared with those of other replicas"
@@ -78,7 +80,7 @@ def obstacle(replica: ShardReplica) -> str:
 
 
 def propose(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> bool:
-    """Append the entry that splits the shard. There must be no `obstacle`. False if Raft refuses; then nothing is changed."""
+    """Propose the split entry, or return False if Raft rejects it. The caller has checked that there is no `obstacle`."""
     staging = replica.split_staging
     assert staging is not None, "the split was prepared"
     entry = SplitEntry(SEMANTICS_MIN, staging.split, staging.end, voters_alone(replica.raft.configuration))
@@ -86,18 +88,18 @@ def propose(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> bool:
 
 
 def voters_alone(configuration: Configuration) -> Configuration:
-    """The first members of a new shard: the voters of the old one, without its learners."""
+    """Return the child's initial configuration: the parent's voters, without its learners."""
     places = tuple([place for place in configuration.places if place[0] in configuration.voters])
     return replace(configuration, learners=(), places=places)
 
 
 def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder) -> bool:
-    """Apply the entry of a split. False if documents must be copied first; apply then waits. Raises StorageDamaged."""
+    """Apply a split entry, or return False if apply must wait for documents to be copied. Raises StorageDamaged."""
     entry = decode_split(payload)
     split, (start, end) = entry.split, replica.cache.interval
     if not start < split.at < end:
         replica.request_tracker.split_applied(index, turn, moved=False)
-        return True  # this replica got a state from after the split
+        return True  # this replica's state is already from after the split
     heir = _id_in_new_shard(replica, entry.configuration, index)
     if heir is not None and prepare(replica, split).superseded:
         heir = None
@@ -117,30 +119,34 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
 
 
 def is_unconfirmed(replica: ShardReplica) -> bool:
-    """Whether a replica has passed a split that the system shard's map does not show yet.
+    """Whether the replica is past a split that the shard map does not show yet.
 
-    The new shard may be on one node alone then. A majority has the entry, but those who have not applied it would skip it by a
-    snapshot. So every log keeps the entry meanwhile: none is cut, and no snapshot makes one begin behind it.
+    Until then, the child may exist on only one node. A majority has the split entry, but a replica that has not applied it
+    could skip it through a snapshot. Every replica therefore retains the entry: no log is truncated, and no snapshot makes a
+    log start after it.
     """
     decided, end = replica.metadata.current.shard_map, replica.cache.interval[1]
     if replica.id == SYSTEM_SHARD or end == HASH_SPACE:
         return False
-    if decided is None:  # this node was away since the cluster began
+    if decided is None:  # this node has been offline since the cluster was created
         return replica.shard.epoch > 1
     place = bisect_left(decided.shards, end, key=attrgetter("start"))
     return place == len(decided.shards) or decided.shards[place].start != end
 
 
 def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogIndex) -> ReplicaId | None:
-    """The id of the replica that the split of entry `index` creates here; None if it creates none. first: its members.
+    """Return the ID of the local child replica that the split at `index` creates, or None if it creates none.
 
-    A survivor that went on alone behind that entry has a new id, and may have the only copy of the documents. It creates the
-    replica under the id that it had. If that was no member, it takes one without a vote: an operator can recover from it too.
+    The survivor of a quorum recovery after that entry has a new ID, and may have the only copy of the documents. It creates the
+    child replica under its previous ID. If that ID was not a member, it takes a non-voting ID, from which an operator can also
+    recover.
+
+    first: the child's initial configuration.
     """
     if (replica.replica, replica.node) in first.places:
         return replica.replica
     if not first.voters:
-        return None  # a recovery has found the new shard elsewhere
+        return None  # a recovery has found the child on another node
     raft = replica.raft
     recovered = max(raft.configuration.recovered, default=LogIndex(0))
     if recovered <= index or raft.configuration_at(recovered).voters != (replica.replica,):
@@ -151,22 +157,23 @@ def _id_in_new_shard(replica: ShardReplica, first: Configuration, index: LogInde
 
 
 def _found(replica: ShardReplica, heir: ReplicaId, entry: SplitEntry, index: LogIndex, term: Term, turn: ReadyBuilder) -> Child:
-    """Write the first state of the new shard's replica on this node. Its records are copied already. heir: its id."""
+    """Write the initial state of the local child replica, whose ID is `heir`. Its checkpoints have already been copied."""
     split, configuration = entry.split, entry.configuration
     places = dict(configuration.places)
     voters = tuple([Placement(voter, places[voter]) for voter in configuration.voters])
     meta = SnapshotMeta(index, term, configuration, index)
-    # The history that is handed over on this node reaches up to this entry. If some is lacking, that must not count as all: the
-    # first entry of the new shard is lacking too, and only its other replicas can give everything up to there.
+    # The history that this node hands over extends to this entry. If the parent's history is incomplete, the handover must not
+    # count as complete. The child's first entry is then marked as missing too, so that only the child's peers can fill the
+    # range.
     last = index if replica.stored.lacking is None else LogIndex(index + 1)
     found_stored(split.child, GENERATION, HardState(term, ReplicaId(0)), meta, replica.time_ms, last, turn.batch)
-    end = min(entry.end, replica.cache.interval[1])  # this node may hold a shard already that is split off the new one later
+    end = min(entry.end, replica.cache.interval[1])  # this node may already host a shard from a later split of the child
     shard = Shard(split.child, split.at, end, 1, voters, index)
     return Child(split, shard, heir, configuration, term, replica.leads, replica.cache.copied_through)
 
 
 def narrow(replica: ShardReplica, interval: Interval, heir: ShardId, turn: ReadyBuilder) -> None:
-    """The shard owns less than before, because of a split, or of a snapshot from after one."""
+    """Shrink the shard's hash range after a split, or after a snapshot that was taken after one."""
     replica.split_staging = None
     replica.interval_changed = True
     replica.stored.narrow(interval, heir, replica.applied, turn.batch)

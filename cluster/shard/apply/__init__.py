@@ -1,20 +1,20 @@
-"""Turns committed entries into document states, answers, events and history. Every replica does the same.
+"""Turns committed entries into document states, responses, events and history, identically on every replica.
 
-applier      applies one entry: its documents, their history, and the answers
+applier      applies one entry: loads its documents, stores their history and responds to clients
 runner       runs the commands that an entry has for one document
-task         one entry while it is applied
-kinds        the table of the kinds of commands, by which leaders, apply and replays go
-run          one command that is about to run
-drafts       the leader makes commands from operations
-answers      what clients are told about their commands
+task         the working state of an entry while it is applied
+kinds        the table of command kinds that leaders, apply and replay share
+run          the inputs of a command that is about to run
+drafts       builds commands from client operations on the leader
+answers      converts outcomes and session verdicts into responses
 aborts       the effect of a command that the log aborts or isolates
-events       what handlers emitted, until viewers are served
-deliveries   documents get what others have sent
-upgrades     a document moves to newer code
-repairs      an operator patches a document
-thaws        an operator decides what a frozen document is
-heals        a document begins a new epoch after one of its replicas was outvoted
-erasures     an operator erases a document, or its past
-shelving     the archive takes the records of documents that nobody uses, and gives them back
-forks        a document begins with the past state of another one
+events       buffers emitted events until viewers are served
+deliveries   deduplicates messages between documents
+upgrades     upgrades a document to newer code
+repairs      applies an operator's patch to a document
+thaws        unfreezes a document with the state that an operator chose
+heals        raises a document's epoch after one of its replicas was outvoted
+erasures     erases a document or its history
+shelving     offloads idle documents to the archive and reloads them
+forks        creates a document from a past state of another one
 """

@@ -1,7 +1,7 @@
-"""The effect of a command that does not run, because the shard's log aborts or isolates it.
+"""The effect of a command that is not executed because the shard's log aborts or isolates it.
 
-An aborted command is answered like one that has exceeded its budget. A document whose commands are aborted repeatedly is
-frozen, because each attempt holds up every replica. An isolated command freezes its document at once.
+An aborted command gets the same response as one that exceeded its budget. A document whose commands are aborted repeatedly is
+frozen, because each attempt delays every replica. An isolated command freezes its document immediately.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from cluster.shard.model.epochs import as_cut
 
 ABORTS_TO_FREEZE: Final = 3
 ABORTS_KEPT_MS: Final = 10 * 60_000
-"""Only aborts within this time count towards freezing."""
+"""Only aborts within this window count toward freezing."""
 TEXT_CHARACTERS_MAX: Final = 200
 
 
 def abort_of(runaway: Runaway) -> Abort:
-    """The cause of an interruption, as the log keeps it."""
+    """Return the cause of an interruption in the form that the log stores."""
     return Abort(runaway.limit, runaway.where[:TEXT_CHARACTERS_MAX], runaway.source[:TEXT_CHARACTERS_MAX])
 
 
 def abort_in(code: int, answer: bytes) -> Abort | None:
-    """The abort that a stored outcome reports; None for a command that has run."""
+    """Return the abort that a stored outcome reports, or None if the command was executed."""
     body = msgspec.json.decode(answer) if code == Code.BUDGET else {}
     return Abort(body["limit"], body.get("where", "")) if body.get("limit") in BudgetExceeded.ABORTS else None
 
 
 def abort(live: LiveDocument, cause: Abort, epoch: int, now_ms: int) -> Outcome:
-    """Abort a command. epoch: the document's new one, if a replica may have run the command; otherwise 0."""
-    if epoch:  # nothing that was acknowledged is lost, so messages to other documents stay valid
+    """Abort a command. `epoch` is the document's new epoch if a replica may have run the command, and 0 otherwise."""
+    if epoch:  # no acknowledged command is lost, so messages to other documents stay valid
         uncut = live.uncut_epoch
         _enter(live, epoch)
         live.healed = (uncut, live.epoch)
@@ -50,7 +50,7 @@ def abort(live: LiveDocument, cause: Abort, epoch: int, now_ms: int) -> Outcome:
 
 
 def isolate(live: LiveDocument, epoch: int) -> Outcome:
-    """Isolate a command. A key without a document is not frozen, because no repair could thaw it. epoch: see `abort`."""
+    """Isolate a command. `epoch` is as for `abort`. A nonexistent document is not frozen, because no repair could thaw it."""
     if live.alive:
         live.frozen = live.frozen or FREEZE_AFTER_POISON
     if epoch:

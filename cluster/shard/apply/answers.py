@@ -1,4 +1,4 @@
-"""What clients are told about their commands: stored outcomes, verdicts of the session table, and errors."""
+"""Converts stored outcomes and session table verdicts into the responses that clients receive."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 Origin = tuple[StreamKey, int]
-"""Who waits for a command's answer: the client stream, and the id of the operation there."""
+"""The recipient of a command's response: the client stream and the operation's ID on that stream."""
 
 
 DENIED_BY: Final = {
@@ -47,10 +47,10 @@ _KEPT: Final = "; your answer is kept, and the document tries again to go on wit
 
 
 def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
-    """The failure that a stored outcome of a command of this kind means for the client; None for OK."""
+    """Return the client's failure for a stored outcome of a command of this kind, or None if the command succeeded."""
     if code == Code.OK:
         return None
-    if kind == CommandKind.DELIVER:  # the sender gets the answer itself
+    if kind == CommandKind.DELIVER:  # the sending document receives the raw response
         return failure_of(AnsweredError(f"outcome {code}", code=code))
     body = msgspec.json.decode(answer) if answer else {}
     error: ClusterError
@@ -77,17 +77,20 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
 
 
 def answers_of(live: LiveDocument) -> Answers:
-    """What redacts the stored answers of a document."""
+    """Return the redactor for a document's stored responses."""
     return WITHOUT_CODE if live.program is None else live.program.answers
 
 
 def of_stranger(live: LiveDocument, who: Principal) -> PermissionDenied | None:
-    """The only error that somebody whom a document does not admit gets for it. None for all others, and without a document."""
+    """Return PermissionDenied if the document's gate rejects `who`. It is the only error that such a principal may see.
+
+    Return None if the gate admits the principal or the document does not exist.
+    """
     return None if live.instance is None or live.instance.admits(who) else PermissionDenied(DENIED_BY[""])
 
 
 def deliver(origins: list[Origin], replies: dict[int, Reply], turn: ReadyBuilder) -> None:
-    """Put every reply into the turn, for the stream of its client."""
+    """Add each reply to the turn, on its client's stream."""
     waiting: StreamKey | None = None
     lane: list[Reply] = []
     for offset, (stream, _) in enumerate(origins):
@@ -105,10 +108,10 @@ def reply_to_verdict(
     stored: Answer | None,
     expected: int,
 ) -> Reply:
-    """The answer to a command of this kind that the session table does not let run."""
+    """Return the response to a command that the session table does not allow to run."""
     if verdict is Verdict.REPEAT:
         assert stored is not None
-        # A retry can name another channel than the command had, so its channel does not prove that the gate was asked.
+        # A retry can name a different channel than the original command, so its channel does not prove that the gate ran.
         is_stranger = stored.code == Code.REFUSED and of_stranger(live, Principal.parse(sent.principal)) is not None
         body = answers_of(live).redact(ANSWER_CHANNEL if is_stranger else sent.channel, sent.payload, stored.code, stored.body)
         return Reply(operation, stored.epoch, stored.index, body, failure_of_outcome(kind, stored.code, body))

@@ -1,6 +1,6 @@
-"""The leader's part of each kind of command: it makes the command from an operation, and checks what depends only on code.
+"""Builds each kind of command from a client operation on the leader, with the checks that depend only on the code.
 
-What depends on the state of the document is checked when the command is applied, by all replicas alike.
+Checks that depend on the document's state run during apply, identically on all replicas.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
 
 NO_PARAMETERS = b"{}"
-"""An empty payload means this (documents.proto)."""
+"""The meaning of an empty payload (documents.proto)."""
 
 _ANSWER_MEMBERS = frozenset(("ask", "value"))
 _REFUSAL_MEMBERS = frozenset(("ask", "refused"))
 
 
 class Draft(NamedTuple):
-    """What a command has besides the members of its operation."""
+    """The fields of a log command that the leader determines, as opposed to copying them from the client's operation."""
 
     channel: str
     payload: bytes
@@ -46,7 +46,7 @@ class Draft(NamedTuple):
 
 
 class Leader(Protocol):
-    """What the leader of a shard knows of its documents (`cluster.shard.proposals.batcher`)."""
+    """The lookups and checks that a shard's leader provides for building commands (`cluster.shard.proposals.batcher`)."""
 
     @property
     def metadata(self) -> MetadataCache: ...
@@ -55,30 +55,31 @@ class Leader(Protocol):
     def programs(self) -> ProgramCache: ...
 
     def find(self, operation: Operation) -> LiveDocument | None:
-        """The document; None if there never was one. Raises CodeMissing, StaleRoute or StorageDamaged."""
+        """Return the document, or None if it never existed. Raises CodeMissing, StaleRoute or StorageDamaged."""
         ...
 
     def code_of(self, operation: Operation) -> bytes:
-        """The code that the document has, or will have when what is in flight is applied. Raises UnknownDocument."""
+        """Return the document's code hash as of when the entries in flight are applied. Raises UnknownDocument."""
         ...
 
     def code_for(self, operation: Operation) -> bytes:
-        """The code that a new document gets. Raises UnknownSpace or CodeMissing."""
+        """Return the code hash for a new document. Raises UnknownSpace or CodeMissing."""
         ...
 
     def check_payload(self, operation: Operation, channel: str, code_hash: bytes) -> bytes:
-        """The payload as this code takes it. Raises what `Program.check_sent` raises, and PermissionDenied if the document does
-        not admit who sends a large one.
+        """Validate a payload against this code, and return its canonical form.
+
+        Raises the errors of `Program.check_sent`, and PermissionDenied if the gate rejects the sender of a large payload.
         """
         ...
 
     def check_asked(self, operation: Operation) -> None:
-        """Before a large answer is decoded: raise AskClosed if the document has asked its sender nothing."""
+        """Raise AskClosed if the document has no open ask for the sender. This avoids decoding a large answer."""
         ...
 
 
 def check_handler(channel: str) -> None:
-    """Raise InvalidName for what cannot be the name of a handler."""
+    """Raise InvalidName unless `channel` is a valid handler name."""
     if channel not in (HTTP_CHANNEL, ADDED_CHANNEL):
         check_channel(channel)
 
@@ -95,13 +96,15 @@ def message(leader: Leader, operation: Operation) -> Draft:
 
 
 def plain(leader: Leader, operation: Operation) -> Draft:
-    """A command without parameters."""
+    """Build a command that has no parameters."""
     return Draft("", NO_PARAMETERS, leader.code_of(operation))
 
 
 def answer(leader: Leader, operation: Operation) -> Draft:
-    """An answer to an ask, or the reason why there is none, in canonical form. An answer's type is checked at apply, because it
-    depends on the ask. What is known of the ask here only helps to read other spellings of the value.
+    """Build the command that answers or refuses an ask, in canonical form.
+
+    The answer's type depends on the ask, so apply checks it. The leader uses the type only to accept alternative encodings of
+    the value.
     """
     code_hash, payload = leader.code_of(operation), operation.payload
     settings = leader.programs.get(code_hash).settings
@@ -130,7 +133,7 @@ def answer(leader: Leader, operation: Operation) -> Draft:
 
 def delivery(leader: Leader, operation: Operation) -> Draft:
     code_hash = leader.code_of(operation)
-    decode_delivery(operation.payload)  # whether the document's code takes it is decided where it is remembered
+    decode_delivery(operation.payload)  # apply validates the message, because the result must be stored for retries
     return Draft(DELIVER_CHANNEL, operation.payload, code_hash)
 
 
@@ -141,7 +144,7 @@ def repair(leader: Leader, operation: Operation) -> Draft:
 
 
 def thaw(leader: Leader, operation: Operation) -> Draft:
-    leader.code_of(operation)  # there must be such a document
+    leader.code_of(operation)  # raises unless the document exists
     code_hash, payload = thaws.check_order(leader.find(operation), operation.payload, leader.programs)
     return Draft(THAW_CHANNEL, payload, code_hash)
 

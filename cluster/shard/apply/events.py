@@ -1,16 +1,16 @@
-"""Events that handlers emitted, on their way from apply to the viewers of a document.
+"""Buffers the events that handlers emit until they are sent to a document's viewers.
 
-Every replica notes them, because apply does not know who leads. A replica without viewers drops them at once. The leader drops
-them when the fanout has served the viewers that had credit. So each viewer gets an event at most once, and events cannot be
-resumed.
+Every replica buffers events, because apply does not know which replica is the leader. A replica without viewers drops them
+immediately. The leader drops them once the fan-out has served the viewers that had flow control credit. Events are therefore
+delivered at most once, and cannot be resumed.
 
-Viewers are served after a batch of commands, and a gate or policy may close and reopen within it. So the buffer asks about the
-viewers right after the command that emits an event, unless their answers are known.
+Viewers are served after a batch of commands, within which a gate or policy may deny and then readmit a viewer. The buffer
+therefore evaluates access right after the emitting command, unless the results are already known.
 
 Invariants
 - The buffer is bounded. When it is full, new events are dropped.
-- A viewer gets an event only if it is known to have been admitted at the event's position. Beyond ASKING_STEPS_MAX, a viewer
-  misses an event if a later command of the batch writes what the gate or the policy reads.
+- A viewer receives an event only if it is known to have been admitted at the event's position. Once ASKING_STEPS_MAX is used
+  up, a viewer misses an event if a later command in the batch writes a value that the gate or policy reads.
 """
 
 from __future__ import annotations
@@ -26,28 +26,32 @@ from cluster.shard.model.document import LiveDocument
 
 EVENTS_MAX = 256
 EVENTS_BYTES_MAX = 64 * 1024
-"""Limits for the events of one document between two flushes of the fanout."""
+"""The limits on one document's events between two fan-out flushes."""
 ASKING_STEPS_MAX = 200_000
-"""Steps for asking about viewers between two flushes. Apply cannot pause for them."""
+"""The step budget for access checks between two flushes. Apply cannot yield during these checks."""
 CALL_STEPS = 20
-"""What one question counts beside the steps of the author's code."""
+"""The fixed cost of one access check, in addition to the steps of the document's code."""
 
 
 class Watchers(Protocol):
-    """The viewers of a document."""
+    """The viewers of one document, as needed to decide who receives its events."""
 
     def principals(self) -> Iterable[Principal]:
-        """Who they are."""
+        """Return the viewers' principals."""
         ...
 
     def were_served_with(self, instance: Instance) -> bool:
-        """Whether no gate or policy of this instance can have changed its answer since they were last served."""
+        """Whether this instance's gate and policies are certain to decide as they did when the viewers were last served."""
         ...
 
 
 @dataclass(slots=True)
 class _Pending:
-    """An event. rights: the instance's `rights_revision` after its command. admitted: whether viewers could get it then."""
+    """An emitted event that has not been sent to viewers yet.
+
+    rights: the instance's `rights_revision` after the emitting command.
+    admitted: whether each viewer was allowed to receive the event at that point.
+    """
 
     event: Emitted
     emission: Emission
@@ -57,7 +61,7 @@ class _Pending:
 
 
 class EventBuffer:
-    """Events of one document, in order."""
+    """A bounded buffer of one document's events that have not been sent to its viewers yet, in emission order."""
 
     __slots__ = ("_asked", "_bytes", "_events", "_steps")
 
@@ -66,10 +70,10 @@ class EventBuffer:
         self._bytes = 0
         self._steps = 0
         self._asked: dict[tuple[int, int, Principal], bool] = {}
-        """What the policy of each event has said about a principal, by the `rights_revision` at that time."""
+        """Cached policy decisions, keyed by the event's index, the `rights_revision` at the time and the principal."""
 
     def add(self, live: LiveDocument, emitted: list[Emission]) -> None:
-        """Add what the document's newest command emitted."""
+        """Add the events that the document's latest command emitted."""
         instance = live.instance
         assert instance is not None, "a deleted document emits nothing"
         for emission in emitted:
@@ -81,11 +85,11 @@ class EventBuffer:
             self._events.append(_Pending(event, emission, instance, instance.rights_revision, admitted))
 
     def _admitted(self, emission: Emission, instance: Instance, watchers: Watchers | None) -> dict[Principal, bool]:
-        """Ask which viewers may get an event that was just emitted, as far as that is needed and the budget allows."""
+        """Evaluate which viewers may receive a new event, unless that is already known or the step budget is used up."""
         admitted: dict[Principal, bool] = {}
         if emission.audience is None or watchers is None:
             return admitted
-        if emission.admits is None:  # only the gate decides
+        if emission.admits is None:  # only the gate applies
             if watchers.were_served_with(instance):
                 return admitted
             for earlier in reversed(self._events):
@@ -103,14 +107,15 @@ class EventBuffer:
 
     @property
     def selective(self) -> bool:
-        """Whether some event is not for everybody."""
+        """Whether any event is restricted to some viewers."""
         return any(pending.emission.admits is not None for pending in self._events)
 
     def after(self, epoch: int, index: int, who: Principal, instance: Instance, rights: int = -1) -> list[Emitted] | None:
-        """Events after a position that a viewer may see whom the gate admits now. Events of an earlier instance are dropped,
-        because it can no longer say who may see them.
+        """Return the events after a position that a viewer may see, given that the gate currently admits the viewer.
 
-        rights: a `rights_revision` of the instance at which the gate has admitted the viewer.
+        Events of an earlier instance are dropped, because its policies can no longer be evaluated.
+
+        rights: a `rights_revision` of the instance at which the gate admitted the viewer.
         """
         found = [
             pending.event
@@ -137,7 +142,7 @@ class EventBuffer:
 
 
 def note_events(live: LiveDocument, emitted: list[Emission]) -> None:
-    """Note what the document's newest command emitted."""
+    """Buffer the events that the document's latest command emitted."""
     if live.events is None:
         live.events = EventBuffer()
     live.events.add(live, emitted)

@@ -1,12 +1,13 @@
-"""Begins a new epoch of a document after the majority of its replicas has outvoted another one.
+"""The heal command, which starts a new epoch of a document after a majority has outvoted a diverged replica.
 
-The outvoted replica may have shown clients positions that mean something else to the majority. In the new epoch these positions
-are answered with PositionRewound, and every watcher gets a whole view. Nothing else changes: the index continues, and state,
-sessions and messages to other documents stay. So the command carries no record, and the document may have any size.
+The outvoted replica may have shown clients positions that identify different states on the majority. In the new epoch, these
+positions fail with PositionRewound, and every viewer receives a full view. Nothing else changes: the index continues, and the
+state, sessions and outgoing messages are preserved. The command therefore carries no checkpoint, and works for documents of any
+size.
 
-Invariant: only replicas with the majority's chain enter the new epoch. An outvoted replica refuses the command, and stays in
-the old epoch until it takes over the majority's record. So it never shows its state at a position of the new epoch, even if it
-was down during the decision. The command changes the chain, so a second proposal of it is refused everywhere.
+Invariant: only replicas with the majority's chain enter the new epoch. An outvoted replica rejects the command, and stays in
+the old epoch until it installs the majority's checkpoint. It therefore never shows its state at a position of the new epoch,
+even if it was offline during the decision. The command changes the chain, so every replica rejects a duplicate.
 """
 
 from __future__ import annotations
@@ -29,12 +30,15 @@ from cluster.storage import refused_heals
 from cluster.storage.engine import Batch
 
 HEALER: Final = str(Principal("heal", "moot"))
-"""The sender of heals. No client can use it, because gateways accept no principal of the authority `moot`."""
+"""The principal that sends heals. Clients cannot impersonate it, because gateways reject the authority `moot`."""
 
 
 class HealOrder(Struct, frozen=True, forbid_unknown_fields=True):
-    """The payload of a heal. epoch: the new epoch. chain: the start of the majority's chain, in hexadecimal. reason: for
-    readers of the history.
+    """The payload of a command that raises a document's epoch after a diverged replica was outvoted.
+
+    epoch: the new epoch.
+    chain: a prefix of the majority's hash chain, in hexadecimal.
+    reason: an explanation for readers of the history.
     """
 
     epoch: int
@@ -46,22 +50,22 @@ order_of: Final = of_json(HealOrder, InvalidRequest, "the payload is not a heal"
 
 
 def command(document: DocumentId, majority: DocumentCheckpoint, epoch: int, reason: str) -> LogCommand:
-    """The command that moves replicas with the record `majority` to `epoch`."""
+    """Build the command that moves the replicas with the checkpoint `majority` to `epoch`."""
     payload = msgspec.json.encode(HealOrder(epoch, majority.chain[:CHAIN_MARK_BYTES].hex(), reason))
     return LogCommand(CommandKind.HEAL, *document, HEAL_CHANNEL, payload, HEALER, b"", 0, 0, majority.code_hash)
 
 
 def check(live: LiveDocument, run: Run) -> None:
-    """Raise RejectedError unless this replica has the majority's chain. A deleted or frozen document takes a heal too."""
+    """Raise RejectedError unless this replica has the majority's chain. Deleted and frozen documents accept heals too."""
     order = order_of(run.payload)
     if live.chain[:CHAIN_MARK_BYTES].hex() != order.chain or order.epoch <= live.epoch:
         raise RejectedError(f"{live.id} does not have the state that the majority agreed on")
 
 
 def note_refusals(live: LiveDocument, commands: Sequence[LogCommand], index: LogIndex, batch: Batch) -> None:
-    """Store which heals a document has refused, given its commands in the entry that was just applied."""
+    """Durably record the heals that a document rejected, given its commands in the entry that was just applied."""
     for each in commands:
-        with suppress(InvalidRequest):  # every replica has refused that
+        with suppress(InvalidRequest):  # every replica rejects a malformed heal
             if each.kind == CommandKind.HEAL and (epoch := order_of(each.payload).epoch) > live.epoch:
                 refused_heals.note(batch, refused_heals.RefusedHeal(live.id, index, epoch))
 

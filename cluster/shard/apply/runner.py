@@ -1,7 +1,7 @@
-"""Runs the commands that one entry has for one document, and makes an answer of each outcome.
+"""Runs the commands that one entry has for one document, and turns each outcome into a response.
 
-Each command is atomic: if its handler fails, the document stays as it was. A command's answer comes only from the author's code
-or from counted limits, so it is the same on all replicas.
+Each command is atomic: if its handler fails, the document is unchanged. A response depends only on the document's code and on
+deterministic limits, so it is the same on all replicas.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 
 PRINCIPALS_KEPT_MAX = 4096
-"""Parsed principals that a shard keeps. They are only a cache."""
+"""The size of a shard's cache of parsed principals."""
 
 _SEND, _DELETE, _ERASE = int(CommandKind.SEND), int(CommandKind.DELETE), int(CommandKind.ERASE)
 _DELIVER = int(CommandKind.DELIVER)
@@ -39,31 +39,35 @@ _ENDS_CHANGES = kinds_with(Trait.ENDS_CHANGES)
 _REPLACES_CHAIN = kinds_with(Trait.REPLACES_CHAIN)
 _OK, RUN = Code.OK, Verdict.RUN
 _BEFORE_THE_GATE = frozenset((Verdict.GAP, Verdict.REUSED, Verdict.INVALID, Verdict.FULL))
-"""Verdicts on commands that have not run."""
+"""The verdicts on commands that have never run, and so have not passed the gate."""
 _NO_PROGRAM = Settings()
-"""Stands for the settings of a document without code. No command runs under them."""
+"""Placeholder settings for a document without code. No command runs under them."""
 
 
 class RunningMarker(Protocol):
-    """Notes which command is running, in a place that survives the death of the process. So a command that kills the process is
-    found after the restart.
+    """A record of the currently running command that survives a process crash.
+
+    After a restart, it identifies a command that crashed the process.
     """
 
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """This command runs next."""
+        """Record that this command is about to run."""
         ...
 
     def clear(self) -> None:
-        """No command runs."""
+        """Record that no command is running."""
         ...
 
     def suspected(self, shard: int, index: int) -> int | None:
-        """The offset in this entry of a command that ended the process twice, if there is one."""
+        """Return the offset of a command in this entry that has crashed the process twice, if any."""
         ...
 
 
 class CommandRunner:
-    """Runs commands on the documents of one shard. report: called with each command whose handler has failed."""
+    """Runs commands on the documents of one shard, with session deduplication.
+
+    report: called for each command whose handler failed.
+    """
 
     __slots__ = ("_cache", "_limits", "_marker", "_principals", "_programs", "_report", "_shard", "sessions_refused_ms")
 
@@ -82,15 +86,15 @@ class CommandRunner:
         self._report = report
         self._principals: dict[str, Principal] = {}
         self._limits: Limits | None = None
-        """Under which the space of the running command has it run."""
+        """The limits of the running command's space."""
         self.sessions_refused_ms = 0
-        """Up to when a document refuses new sessions, if one was refused for that; the latest of these times."""
+        """The latest time until which a document rejects new sessions, among the documents that have rejected one."""
 
     def run(self, live: LiveDocument, offsets: list[int], task: Task) -> None:
         """Run and record the commands of one document.
 
-        Every message runs through this loop on every replica, so it contains nothing that can be done once per entry. Only
-        messages for which there is nothing to check run here; `_check_and_run` takes the others.
+        This is the hot loop for every message on every replica, so it contains nothing that can be done once per entry.
+        Messages that need no checks run inline, and `_check_and_run` handles all other commands.
         """
         commands, seeds, digests, origins = task.entry.commands, task.seeds, task.digests, task.origins
         shard, index, now_ms, note = self._shard, task.index, task.entry.now_ms, self._marker.note
@@ -100,7 +104,8 @@ class CommandRunner:
         unchecked, answers = _unchecked_code(live, task), answers_of(live)
         ran: Ran | None = None
         size, existence_touched = 0, False
-        # A new leader may not know yet that the cluster is upgraded. What is kept already is kept all the same.
+        # A new leader may not know yet that the cluster has been upgraded. A table that already tracks forgotten keys continues
+        # to.
         rules = RULES[task.entry.semantics]
         many_sessions = rules.many_sessions
         keeps_keys = rules.keeps_keys or live.sessions.forgotten_keys is not None
@@ -110,10 +115,10 @@ class CommandRunner:
             command, digest = commands[offset], digests[offset]
             session, payload = command.session, command.payload
             if session:
-                # A thaw in this entry may have brought other sessions.
+                # A thaw in this entry may have replaced the session table.
                 verdict, stored, expected = live.sessions.judge(session, command.sequence, digest)
                 if verdict is not RUN and offset in task.isolated:
-                    session = b""  # the session keeps the answer that it has
+                    session = b""  # the session keeps its stored response
                 elif verdict is not RUN:
                     if verdict is Verdict.UNKNOWN and not expected:
                         self.sessions_refused_ms = max(self.sessions_refused_ms, live.sessions.forgotten_before_ms)
@@ -139,14 +144,14 @@ class CommandRunner:
                     continue
                 outcome, digest = found
                 if rules.marks_spelling and command.code_hash != live.code_hash:
-                    digest = b""  # the document's own code may spell a repeat otherwise
+                    digest = b""  # the document's own code may encode a retry differently
                 if live.program is not None:
                     settings = live.program.settings
                 elif command.kind in NEED_CODE:
                     settings = self._programs.get(command.code_hash).settings
                 unchecked, answers = _unchecked_code(live, task), answers_of(live)
                 existence_touched |= command.kind not in _KEEPS_EXISTENCE
-                # One entry can delete a document and create it again. What is erased is in rows of its own.
+                # One entry can delete a document and recreate it. An erasure starts a new row, so earlier rows can be deleted.
                 if ran is not None and (ran.epoch != live.epoch or command.kind == _ERASE):
                     ran = None
             if outcome.error:
@@ -176,7 +181,7 @@ class CommandRunner:
                 told = answers.redact(command.channel, payload, outcome.code, outcome.answer)
                 failure = None if outcome.code is _OK else failure_of_outcome(command.kind, outcome.code, told)
                 if outcome.code is Code.DENIED and command.kind == _DELETE and _of_stranger(live, command) is not None:
-                    failure = failure_of_outcome(_SEND, Code.DENIED, b"")  # it was the gate
+                    failure = failure_of_outcome(_SEND, Code.DENIED, b"")  # report it as a denial by the gate
                 task.replies[offset] = Reply(origins[offset][1], live.epoch, live.index, told, failure)
         if size and rules.limits_answers:
             live.sessions.limit_answers(bodies_alone=not many_sessions)
@@ -186,10 +191,12 @@ class CommandRunner:
     def _check_and_run(
         self, live: LiveDocument, command: LogCommand, offset: int, task: Task, digest: bytes, ran: Ran | None
     ) -> tuple[Outcome, bytes] | None:
-        """Run a command if the document takes it. Returns the outcome, and the digest of the payload that ran. Returns None if
-        the document does not take it; then its client is answered.
+        """Run a command if the document accepts it, and return its outcome and the digest of the payload that ran.
 
-        digest: of the command's payload. ran: the document's earlier commands in this entry.
+        Otherwise respond to its client and return None.
+
+        digest: the digest of the command's logged payload.
+        ran: the document's earlier commands in this entry.
         """
         if offset in task.isolated:
             return _isolate(live, task.isolated[offset], offset, task), digest
@@ -225,7 +232,8 @@ class CommandRunner:
             if task.origins is not None:
                 failure = failure_of(_of_stranger(live, command) or error)
                 task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, b"", failure)
-                if command.kind == _DELIVER and isinstance(error, Overloaded):  # its sender waits until another is forgotten
+                # the sender waits until another sender is evicted
+                if command.kind == _DELIVER and isinstance(error, Overloaded):
                     self._cache.touch((command.space, command.key))
             return None
         if run.payload != command.payload:
@@ -237,11 +245,14 @@ class CommandRunner:
         if command.kind in _REPLACES_CHAIN and ran is not None:
             for document, earlier in task.rows if RULES[task.entry.semantics].ends_chain else [(live, ran)]:
                 if document is live:
-                    live.extend_chain(earlier)  # earlier commands belong to the old one
+                    live.extend_chain(earlier)  # earlier commands belong to the old chain
         return KINDS[command.kind].run(live, run), digest
 
     def _sender(self, command: LogCommand) -> Principal:
-        """The sender. Raises InvalidName for a name that no leader should have logged. All replicas raise it alike."""
+        """Parse the command's sender.
+
+        Raises InvalidName, on all replicas alike, for a name that should not have been logged.
+        """
         sender = self._principals.get(command.principal)
         if sender is None:
             if len(self._principals) >= PRINCIPALS_KEPT_MAX:
@@ -251,7 +262,7 @@ class CommandRunner:
 
 
 def _isolate(live: LiveDocument, isolation: Isolation, offset: int, task: Task) -> Outcome:
-    """Abort or isolate a command without even checking it: the checks run the author's code too."""
+    """Abort or isolate a command without checking it, because the checks run document code too."""
     if isolation.epoch:
         task.overruled.append((live, isolation.before))
     if (command := task.entry.commands[offset]).kind == CommandKind.UPGRADE:
@@ -264,19 +275,19 @@ def _isolate(live: LiveDocument, isolation: Isolation, offset: int, task: Task) 
 
 
 def _of_stranger(live: LiveDocument, command: LogCommand) -> PermissionDenied | None:
-    """What the sender is told in place of another refusal, if the document does not admit who sends or deletes."""
+    """Return the error that replaces any other if the gate rejects the sender of a message or deletion."""
     if command.kind not in (_SEND, _DELETE) or command.channel == ADDED_CHANNEL:
         return None
     return of_stranger(live, Principal.parse(command.principal))
 
 
 def _unchecked_code(live: LiveDocument, task: Task) -> bytes | None:
-    """The code whose messages the document takes without further checks; None if all must be checked."""
+    """Return the code hash for which messages need no further checks, or None if all messages must be checked."""
     return None if live.frozen or task.isolates else live.code_hash
 
 
 def _end_changes(live: LiveDocument, command: LogCommand) -> None:
-    """After a command that makes earlier changes useless. A deleted document loses its state here."""
+    """Drop the changes that a command has invalidated. After a deletion, also drop the document's state."""
     live.clear_ring()
     if command.kind == _DELETE:
         live.part()

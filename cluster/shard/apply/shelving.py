@@ -1,17 +1,17 @@
-"""Shelves documents that nobody uses: the archive takes their records, and the replicas keep stubs. The first use brings them
-back.
+"""Offloads idle documents to the archive, leaving stubs on the replicas, and reloads them on their next use.
 
-A stub says where the document stands: position, chain, code, what it gives to aggregates, and which pack of the archive has the
-rest. The leader uploads the pack and reads it back before it proposes SHELVE. UNSHELVE carries the record, and the last row of
-the history. So apply never waits for the archive, and only leaders read there.
+A stub holds the document's position, hash chain, code and exports to aggregates, and the name of the pack that has the rest.
+The leader uploads the pack and reads it back before it proposes SHELVE. UNSHELVE carries the checkpoint and the last history
+row. Apply therefore never waits for the archive, and only leaders read from it.
 
-- Neither command has a position or a row in the history, or changes the chain: nothing happened to the document.
-- They are in entries of their own, in which there are no others.
-- A document that waits for something (an alarm, an answer, a connection, another document) is not shelved.
-- A restored cluster has another id. So where it replays SHELVE, the record stays: the archive of the old cluster has the pack.
+- Neither command has a position or a history row, or changes the chain, because the document is logically unchanged.
+- These commands never share an entry with other commands.
+- A document that is waiting for an alarm, an answer, a connection or another document is not offloaded.
+- A restored cluster has a new ID. It keeps the checkpoint when it replays SHELVE, because the pack is in the old cluster's
+  archive.
 
-Invariant: what apply does depends only on the command, the document and the id of the cluster. A pack and a record are taken
-only at the chain that they were made at, so nothing newer is ever lost.
+Invariant: the effect of apply depends only on the command, the document and the cluster ID. A pack or checkpoint is accepted
+only if its chain matches the document's, so no newer state is ever lost.
 """
 
 from __future__ import annotations
@@ -32,15 +32,19 @@ from cluster.storage.history import StoredCommands
 from cluster.storage.records import NOT_WAITING
 
 RECORD_BYTES_MAX: Final = 2 * 1024 * 1024
-"""A larger record does not come back through the log in one command."""
+"""The largest checkpoint that one command can carry through the log."""
 SHELVER = str(Principal("archive", "moot"))
-"""The sender of these commands. No client can use it, because gateways accept nobody of the authority `moot`."""
+"""The principal that sends these commands. Clients cannot impersonate it, because gateways reject the authority `moot`."""
 _SHELVE, _UNSHELVE = int(CommandKind.SHELVE), int(CommandKind.UNSHELVE)
 SHELVES: Final = frozenset((_SHELVE, _UNSHELVE))
 
 
 class ShelveOrder(Struct, frozen=True, array_like=True):
-    """The payload of SHELVE. cluster: the id of the cluster whose archive has the pack. last_row: see `DocumentCheckpoint`."""
+    """The payload of SHELVE, the command that offloads a document to the archive.
+
+    cluster: the ID of the cluster whose archive has the pack.
+    last_row: see `DocumentCheckpoint`.
+    """
 
     chain: bytes
     pack: str
@@ -49,7 +53,10 @@ class ShelveOrder(Struct, frozen=True, array_like=True):
 
 
 class UnshelveOrder(Struct, frozen=True, array_like=True):
-    """The payload of UNSHELVE. If the pack has no last row, it is the record alone."""
+    """The payload of UNSHELVE, the command that reloads a cold document: its checkpoint and its last history row.
+
+    If the pack has no history row, the payload is the bare checkpoint instead.
+    """
 
     record: bytes
     epoch: int
@@ -64,14 +71,14 @@ _FIELDS: Final = DocumentCheckpoint.__struct_fields__
 _decode_order = of_msgpack(ShelveOrder, StorageDamaged, "a committed command does not decode")
 _decode_return = of_msgpack(UnshelveOrder, StorageDamaged, "a committed command does not decode")
 _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
-"""The first byte of an encoded UnshelveOrder: an array with so many members. Records have more."""
+"""The first byte of an encoded `UnshelveOrder`, which gives the array's length. Checkpoints are longer arrays."""
 
 
 # -- a restore ------------------------------------------------------------------------------------------------------------
 
 
 def whole_record(stub: DocumentCheckpoint, body: bytes) -> bytes:
-    """The record that the stub stands for. body: as the pack has it. Raises StorageDamaged if it belongs to another state."""
+    """Combine a stub with its checkpoint `body` from the pack. Raises StorageDamaged if their chains differ."""
     if decode_record(body).chain != stub.chain:
         raise StorageDamaged("it has another past")
     fields = _decode_fields(body)
@@ -86,13 +93,13 @@ def whole_record(stub: DocumentCheckpoint, body: bytes) -> bytes:
 def shelve_command(
     document: DocumentId, record: DocumentCheckpoint, pack: str, cluster: bytes, last_row: tuple[int, int] | None = None
 ) -> LogCommand:
-    """The command that leaves this record, which is in the pack, to the archive."""
+    """Build the command that offloads a document whose checkpoint is already in the pack."""
     payload = _encode(ShelveOrder(record.chain, pack, cluster, last_row))
     return LogCommand(_SHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, record.code_hash)
 
 
 def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: StoredCommands | None = None) -> LogCommand:
-    """The command that brings a record back, and the last row of the history."""
+    """Build the command that reloads a cold document's checkpoint and last history row."""
     payload = body if row is None else _encode(UnshelveOrder(body, row.epoch, row.first_index, row.count, row.body))
     return LogCommand(_UNSHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, code_hash)
 
@@ -101,12 +108,12 @@ def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: S
 
 
 def shelve_order(command: LogCommand) -> ShelveOrder:
-    """The payload of a SHELVE. Raises StorageDamaged."""
+    """Decode the payload of a SHELVE. Raises StorageDamaged."""
     return _decode_order(command.payload)
 
 
 def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
-    """Keep only a stub, if the document is as the pack has it, and waits for nothing. Returns whether that is so."""
+    """Reduce the document to a stub if it matches the pack and has no pending work. Return whether it was offloaded."""
     order = shelve_order(command)
     if live.chain != order.chain or order.cluster != cluster or live.instance is None or live.frozen:
         return False
@@ -121,7 +128,7 @@ def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
 
 
 def brought_back(command: LogCommand) -> tuple[bytes, StoredCommands | None]:
-    """The record that UNSHELVE carries, and the last row of the history."""
+    """Return the checkpoint and the last history row that an UNSHELVE carries."""
     if command.payload[0] != _RETURN_MARK:
         return command.payload, None
     order = _decode_return(command.payload)
@@ -129,9 +136,9 @@ def brought_back(command: LogCommand) -> tuple[bytes, StoredCommands | None]:
 
 
 def unshelve(live: LiveDocument, body: bytes, program: Program) -> bool:
-    """Take the record back, if the document is shelved and the record is its own. Returns whether that is so.
+    """Reload a cold document from its checkpoint, if the chains match. Return whether it was reloaded.
 
-    The stub knows better where the document stands: a recovery may have raised its epoch since then.
+    The stub's position takes precedence, because a recovery may have raised the epoch since the document was offloaded.
     """
     if not live.pack:
         return False
@@ -144,5 +151,5 @@ def unshelve(live: LiveDocument, body: bytes, program: Program) -> bool:
     live.take_sent(record)
     live.pack, live.last_row = "", None
     live.code_revision = 0
-    live.rested = True  # its history may have been cut in the meantime
+    live.rested = True  # its history may have been truncated in the meantime
     return True

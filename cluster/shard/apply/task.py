@@ -1,4 +1,4 @@
-"""One entry while it is applied: what `applier` gives to `runner`, and what it gets back."""
+"""The working state of an entry while it is applied, which `applier` and `runner` share."""
 
 from __future__ import annotations
 
@@ -15,16 +15,21 @@ from cluster.shard.model.metadata_cache import MetadataCache
 
 
 class Task(Struct):
-    """One entry while it is applied.
+    """The inputs and accumulated results of one log entry while it is applied.
 
-    seeds, digests: one per command. Digests are those of the session tables.
-    origins: the clients that wait, one per command; None if none does. replies: what they get, by the command's offset.
-    isolates: whether some command of the entry is isolated. rows: what ran, document by document, and one epoch after the
-    other. due: documents whose records must be written.
-    refused_here: whether a document refused a command that other replicas may run, because it is frozen or outvoted here.
-    isolated: the commands that the shard's log isolates, by offset. offset: of the command that runs, or ran last.
-    overruled: documents whose history may have rows of an earlier run of an isolated command, behind these positions.
-    parks: whether an interrupted command parks its document. undecided: commands that do so without running, by offset.
+    seeds, digests: the random seed and the payload digest for session deduplication, one per command.
+    origins: the waiting clients, one per command, or None if no client is waiting.
+    isolates: whether any command of the entry is isolated.
+    isolated: the commands that the shard's log isolates, by offset.
+    parks: whether an interrupted command parks its document.
+    undecided: the commands whose abort is undecided, by offset. They park their documents without running.
+    replies: the responses to the clients, by offset.
+    rows: the executed commands, grouped by document and then by epoch.
+    due: the documents whose checkpoints must be written.
+    overruled: the documents whose history may have rows from an earlier run of an isolated command, each with the position
+    after which those rows start.
+    refused_here: whether a document that is frozen or outvoted on this replica rejected a command that other replicas may run.
+    offset: the offset of the command that is running or ran last.
     """
 
     shard: ShardId

@@ -1,9 +1,9 @@
-"""What nodes send each other about shards. Plain data.
+"""The messages that nodes exchange about shards. They are plain data.
 
-ready           everything that one turn of a node wants done, and the messages about shards and their replicas
-items          questions about what documents send each other
+ready          the output of one turn of a node, and the messages about shards and their replicas
+items          queries about messages between documents
 files          messages about large files
 placement      reports to the placement controller, and its orders
-halts          messages about a command that has halted a replica
-divergence     messages about documents whose replicas differ
+halts          messages about a command that has halted a replica or parked a document
+divergence     messages about documents whose replicas have diverged
 """

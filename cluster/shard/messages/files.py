@@ -1,4 +1,4 @@
-"""What nodes tell each other about large files (`cluster.core.files`)."""
+"""The messages that nodes exchange about large files (`cluster.core.files`)."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ from cluster.ids import ShardId
 
 
 class Hold(Struct, frozen=True, array_like=True):
-    """A promise: the bytes of this file stay, although no document names them yet, until a command that is later than
-    `until_ms` was applied. Shard time, in Unix milliseconds. So whoever has the promise has seen by then whether a document
-    names them.
+    """A node's promise to retain an uploaded file that no document references yet.
 
-    upload: a secret that the client got, and sends with the name of the file. who: the principal that has uploaded it.
+    The promise lasts until the node has applied an entry that is later than `until_ms`, by which time it knows whether a
+    document references the file.
+
+    upload: a secret token that the client received, and sends along with the file's name.
+    who: the principal that uploaded the file.
+    until_ms: shard time, in Unix milliseconds.
     """
 
     upload: str
@@ -25,14 +28,14 @@ class Hold(Struct, frozen=True, array_like=True):
 
 
 class HoldRequest(Struct, frozen=True, array_like=True, tag=60):
-    """The leader of a shard wants a voter to have an uploaded file. The leader has its bytes."""
+    """A leader's request that a voter fetch and retain an uploaded file, which the leader already stores."""
 
     shard: ShardId
     hold: Hold
 
 
 class HoldQuery(Struct, frozen=True, array_like=True, tag=61):
-    """A new leader got the name of an upload for this document, and does not know it."""
+    """A new leader's query to a voter about an upload token that a client presented and that the leader does not know."""
 
     space: str
     key: str
@@ -40,7 +43,10 @@ class HoldQuery(Struct, frozen=True, array_like=True, tag=61):
 
 
 class HoldReply(Struct, frozen=True, array_like=True, tag=62):
-    """Sent after the sync. hold: the sender has promised that, and has all bytes. None: it has no such upload."""
+    """A voter's response about an uploaded file, sent after the fsync.
+
+    hold: the sender's promise to retain the file, which it stores in full. None if the sender has no such upload.
+    """
 
     space: str
     key: str
@@ -49,14 +55,18 @@ class HoldReply(Struct, frozen=True, array_like=True, tag=62):
 
 
 class PartRequest(Struct, frozen=True, array_like=True, tag=63):
-    """The sender lacks a file, and wants this part of it."""
+    """A request for one chunk of a large file that the sender is missing."""
 
     hash: str
     number: int
 
 
 class PartReply(Struct, frozen=True, array_like=True, tag=64):
-    """size: of the whole file; 0 if the sender lacks it too. archived: whether the archive has it."""
+    """One chunk of a large file, in response to a `PartRequest`.
+
+    size: the size of the whole file, or 0 if the sender does not have it either.
+    archived: whether the file is in the archive.
+    """
 
     hash: str
     number: int
@@ -66,25 +76,28 @@ class PartReply(Struct, frozen=True, array_like=True, tag=64):
 
 
 class FilesQuery(Struct, frozen=True, array_like=True, tag=65):
-    """The leader of a shard asks a node that learns whether it has all files that the shard's documents name."""
+    """A leader's query whether a learner's node has all files that the shard's documents reference."""
 
     shard: ShardId
 
 
 class FilesReply(Struct, frozen=True, array_like=True, tag=66):
-    """Sent after the sync: it has them all."""
+    """A node's confirmation that it has all files that a shard's documents reference. It is sent after the fsync."""
 
     shard: ShardId
 
 
 class FileArchived(Struct, frozen=True, array_like=True, tag=67):
-    """The archive has this file. So whoever leads next need not ship it again."""
+    """A notice that a file is in the archive, so that later leaders do not need to upload it again."""
 
     hash: str
 
 
 class HoldOverdue(Struct, frozen=True, array_like=True, tag=68):
-    """A follower tells its leader that a promise has run out. It ends only with an entry that is later than `until_ms`."""
+    """A follower's notice to its leader that a promise to retain an upload is past its deadline.
+
+    The promise ends only when an entry that is later than `until_ms` is applied.
+    """
 
     shard: ShardId
     until_ms: int

@@ -1,4 +1,4 @@
-"""Messages about a command at which a replica has halted, or has parked a document. Peer protocol 4."""
+"""The messages about a command that has halted a replica or parked a document. They require peer protocol 4."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ from cluster.shard.model.entries import Abort
 
 
 class Progress(enum.IntEnum):
-    """How far a replica is with an entry. The numbers are part of the peer protocol.
+    """A replica's status with respect to a command that has halted or parked elsewhere. The numbers are part of the peer
+    protocol.
 
-    NOT_APPLIED: it has never applied the entry. PROMISED: likewise, and it has durably promised not to run the command.
-    APPLIED: it has applied the entry, and can lead and rebuild the halted replicas. UNUSABLE: it has or may have applied the
-    entry, but cannot rebuild them.
+    NOT_APPLIED: it has never applied the command's entry.
+    PROMISED: it has not applied the entry, and has durably promised not to run the command.
+    APPLIED: it has applied the entry, and can lead and rebuild the halted replicas.
+    UNUSABLE: it has or may have applied the entry, but cannot rebuild them.
     """
 
     NOT_APPLIED = 0
@@ -25,9 +27,11 @@ class Progress(enum.IntEnum):
 
 
 class HaltQuery(Struct, frozen=True, array_like=True, tag=80):
-    """A halted replica asks another one whether it has applied a command.
+    """A halted replica's query whether another replica has applied a command.
 
-    index, term, offset: the command. space, key: its document. wants_promise: the receiver is to promise not to run it.
+    index, term, offset: the command's location in the log.
+    space, key: the command's document.
+    wants_promise: whether the receiver should promise not to run the command.
     """
 
     shard: ShardId
@@ -41,7 +45,7 @@ class HaltQuery(Struct, frozen=True, array_like=True, tag=80):
 
 
 class HaltReply(Struct, frozen=True, array_like=True, tag=81):
-    """The answer to a HaltQuery."""
+    """The response to a `HaltQuery`, which reports whether the sender has applied the command."""
 
     shard: ShardId
     sender: ReplicaId
@@ -51,9 +55,10 @@ class HaltReply(Struct, frozen=True, array_like=True, tag=81):
 
 
 class AbortQuery(Struct, frozen=True, array_like=True, tag=82):
-    """A replica that has parked a document asks another one whether it has applied the interrupted command.
+    """A query whether another replica has applied an interrupted command, from a replica that has parked its document.
 
-    cause: why it was interrupted. The leader sends it with `command.wants_promise`.
+    command: the query itself. The leader sets its `wants_promise`.
+    cause: why the command was interrupted.
     """
 
     command: HaltQuery
@@ -61,10 +66,10 @@ class AbortQuery(Struct, frozen=True, array_like=True, tag=82):
 
 
 class AbortReply(Struct, frozen=True, array_like=True, tag=83):
-    """The answer to an AbortQuery.
+    """The response to an `AbortQuery`, which reports whether the sender has applied the interrupted command.
 
-    term: the sender's. A leader counts only promises from its own term.
-    final_at: the sender's commit index, if it leads and has applied the command's entry. No abort follows behind that index.
+    term: the sender's term. A leader counts only promises from its own term.
+    final_at: the sender's commit index, if it is the leader and has applied the command's entry. No abort follows that index.
     """
 
     command: HaltReply

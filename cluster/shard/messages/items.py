@@ -1,7 +1,8 @@
-"""What shards ask each other about the items that documents send: read operations of documents, which no client can make.
+"""Queries between shards about the messages that documents send each other. They are read operations that clients cannot issue.
 
-HEARD_CHANNEL: the sender of an item asks its target what that remembers. The answer is a Memory. WAITS_CHANNEL: whether an item
-of the document still waits. The payload is a Question, the answer a JSON bool.
+HEARD_CHANNEL: a sender queries the target's deduplication table. The response is a `Memory`.
+WAITS_CHANNEL: asks whether a document's outgoing message is still pending. The payload is a `Question`, and the response is a
+JSON boolean.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ WAITS_CHANNEL: Final = "-waits"
 ITEM_CHANNELS: Final = frozenset((HEARD_CHANNEL, WAITS_CHANNEL))
 
 Fence = tuple[int, int]
-"""The epoch of a target, and how often it has forgotten senders."""
+"""A fencing token: the target's epoch, and how many times it has evicted senders from its deduplication table."""
 
 
 class Standing(enum.IntEnum):
-    """Whether a target exists."""
+    """Whether the target document of a message exists, was deleted or was never created."""
 
     NEVER = 0
     ALIVE = 1
@@ -33,8 +34,10 @@ class Standing(enum.IntEnum):
 
 
 class Memory(Struct, frozen=True, array_like=True):
-    """What a target says to a sender. item, code, answer: the last item that it remembers of the sender, and what came of it;
-    item is None if there is none. Then `answer` may say why there is no target.
+    """A target document's deduplication state for one sending document.
+
+    item: the ID of the last message that the target has recorded from the sender, or None if there is none.
+    code, answer: the outcome of that message. Without a message, `answer` may explain why the target does not exist.
     """
 
     standing: Standing
@@ -45,7 +48,7 @@ class Memory(Struct, frozen=True, array_like=True):
 
 
 class Question(Struct, frozen=True, array_like=True):
-    """Whether this item of the document still waits."""
+    """A query whether one of a document's outgoing messages is still pending."""
 
     item: ItemId
 

@@ -1,7 +1,7 @@
-"""Messages between the nodes and the placement controller.
+"""The messages between the nodes and the placement controller.
 
-A report contains only what changed since the last one that the controller took, so ten thousand idle shards cost nothing. A
-controller that lacks the earlier report asks for everything. Orders are always the complete list.
+A report contains only the changes since the last report that the controller accepted, so ten thousand idle shards cost nothing.
+A controller that is missing the previous report requests a full one. Orders are always sent as a complete list.
 """
 
 from __future__ import annotations
@@ -13,12 +13,13 @@ from cluster.raft.messages import Places
 
 
 class Weight(Struct, frozen=True, array_like=True, gc=False):
-    """Size and load of a shard, as its leader measured them. Small numbers are reported as 0.
+    """The size and load of a shard, as measured by its leader. Small values are reported as 0.
 
-    end: of the shard's interval when it was measured. If the shard was split since, the numbers are outdated.
-    documents, bytes: lower bounds from the last count. at: the key hash that halves the bytes.
-    load_permille: share of a core that applying the commands needs, and has needed for `PlacementRules.split_load_after_ms`.
-        load_at: the key hash that halves the load; 0 if none does, because most of it is caused by the document `hottest`.
+    end: the end of the shard's hash range at the time of measurement. If the shard has since split, the values are stale.
+    documents, bytes: lower bounds from the last count.
+    at: the key hash that splits the bytes in half.
+    load_permille: the fraction of a core that apply has used continuously for `PlacementRules.split_load_after_ms`.
+    load_at: the key hash that splits the load in half, or 0 if the document `hottest` causes most of the load.
     """
 
     end: int
@@ -31,9 +32,10 @@ class Weight(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ShardState(Struct, frozen=True, array_like=True, gc=False):
-    """A shard as its leader sees it: see `cluster.placement.move.ConfigurationStatus`.
+    """A leader's report of its shard's membership, replication lag and load. See `cluster.placement.move.ConfigurationStatus`.
 
-    lags: of the members, in the order of `places`. held: why the controller must not change the replicas now; empty if it may.
+    lags: the lag of each member, in the order of `places`.
+    held: why the controller must not change the membership now, or empty if it may.
     weight: None if the shard is small and idle.
     """
 
@@ -53,9 +55,11 @@ class ShardState(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReportItem(Struct, frozen=True, array_like=True, tag=26):
-    """Changes in what a node leads, between its own versions `base` and `version`. With base 0 it is everything.
+    """A node's incremental report to the placement controller on the shards that it leads.
 
-    lost: shards that the node does not lead any more. unheard: nodes that do not acknowledge to this one, and for how many ms.
+    base, version: the report covers the changes between these two versions. With `base` 0, it is a full report.
+    lost: the shards that the node no longer leads.
+    unheard: the nodes that are not acknowledging this node's heartbeats, and for how many milliseconds.
     """
 
     base: int
@@ -66,8 +70,10 @@ class ReportItem(Struct, frozen=True, array_like=True, tag=26):
 
 
 class OrderedMove(Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """See `cluster.placement.plan.Move`. An empty name means no node. index: an order that only removes a replica is valid for
-    the configuration of this entry; None for any.
+    """The placement controller's order to move a replica. See `cluster.placement.plan.Move`.
+
+    leaving, joining: node names. An empty name means no node.
+    index: an order that only removes a replica is valid only for the configuration at this log index. None means any.
     """
 
     shard: ShardId
@@ -77,15 +83,17 @@ class OrderedMove(Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class OrderedTransfer(Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """See `cluster.placement.plan.Transfer`."""
+    """The placement controller's order to transfer a shard's leadership. See `cluster.placement.plan.Transfer`."""
 
     shard: ShardId
     to: NodeId
 
 
 class OrderItem(Struct, frozen=True, array_like=True, tag=27):
-    """All moves and transfers that a node should have in progress, as decided in `term` of the system shard. version: the
-    newest report that the controller took; 0 asks for a complete report.
+    """The complete list of replica moves and leadership transfers that the placement controller has assigned to a node.
+
+    term: the system shard's term in which they were decided.
+    version: the latest report that the controller accepted. 0 requests a full report.
     """
 
     term: Term

@@ -1,8 +1,8 @@
-"""`ReadyBuilder`: everything that one turn of a node wants done, for all its shards. And the messages that shards and replicas
-exchange.
+"""`ReadyBuilder`, which collects the output of one turn for all shards of a node, and the messages that replicas exchange.
 
-Plain data: creating it has no effect. The node then does one write and one sync for all shards, votes included. It sends one
-frame per peer and lane, and one list of deltas and replies per client stream.
+Everything here is plain data, and creating it has no side effects. After the turn, the node performs one write and one fsync
+for all shards, including votes. It sends one frame per peer and connection, and one list of deltas and replies per client
+stream.
 """
 
 from __future__ import annotations
@@ -21,28 +21,29 @@ from cluster.shardmap.map import Shard
 from cluster.storage.engine import Batch
 
 StreamKey = tuple[NodeId, int]
-"""A client stream: the node whose gateway holds it, and its number there, which is above 0.
+"""The ID of a client stream: the node whose gateway holds it, and its positive number on that node.
 
-The crowds of a node (`cluster.shard.reads.viewers`) are watches of a stream for each shard: see `crowds_of`.
+A node's watch groups (`cluster.shard.reads.viewers`) use one additional stream per shard. See `crowds_of`.
 """
 
 
 def crowds_of(shard: int) -> int:
-    """The number of the stream in which a shard's leader addresses the crowds of a node. The same gives the shard of such a
-    stream, whose number is below 0.
+    """Return the negative stream number on which a shard's leader addresses a node's watch groups.
+
+    The function is its own inverse, so it also maps such a stream number to its shard.
     """
     return -shard
 
 
 NOBODY: StreamKey = (NodeId(""), 0)
-"""The stream for replies to commands that a leader made itself. They are dropped when the turn ends."""
+"""The stream for replies to a leader's own commands. They are dropped at the end of the turn."""
 
 ITSELF: StreamKey = (NodeId(""), 1)
-"""The stream for what a leader asks of itself. It takes the replies in the turn in which they are made."""
+"""The stream for a leader's queries to its own shard. It consumes the replies in the turn that produces them."""
 
 
 class RaftItem(Struct, frozen=True, array_like=True, tag=1):
-    """A Raft message for one replica."""
+    """A Raft message, addressed to one replica of one shard."""
 
     shard: ShardId
     sender: ReplicaId
@@ -51,9 +52,9 @@ class RaftItem(Struct, frozen=True, array_like=True, tag=1):
 
 
 class LogShortItem(Struct, frozen=True, array_like=True, tag=12):
-    """A leader tells a replica what it acknowledged in this term, because its log does not have that now.
+    """A leader's notice to a follower that its log is missing an entry that it acknowledged in this term.
 
-    entry_term: of the acknowledged entry; 0 if that is unknown.
+    entry_term: the term of the acknowledged entry, or 0 if it is unknown.
     """
 
     shard: ShardId
@@ -65,15 +66,20 @@ class LogShortItem(Struct, frozen=True, array_like=True, tag=12):
 
 
 class AbsentItem(Struct, frozen=True, array_like=True, tag=13):
-    """A node got a message for a replica that it never had. The shard's leader may invite it to create the replica."""
+    """A node's notice that it received a message for a replica that it has never hosted.
+
+    The shard's leader may respond by inviting the node to create the replica.
+    """
 
     shard: ShardId
     replica: ReplicaId
 
 
 class InviteItem(Struct, frozen=True, array_like=True, tag=14):
-    """The leader of `term` invites a node to create the replica that the committed configuration places there. The replicas in
-    `shard` are left out.
+    """A leader's request that a node create the replica that the committed configuration assigns to it.
+
+    shard: the shard's description, without its list of replicas.
+    term: the leader's term.
     """
 
     shard: Shard
@@ -82,10 +88,12 @@ class InviteItem(Struct, frozen=True, array_like=True, tag=14):
 
 
 class RemovedItem(Struct, frozen=True, array_like=True, tag=15):
-    """Tells a node that its `replica` was removed from the shard. A committed configuration proves it, so it stays true.
+    """A notice to a node that its replica was removed from the shard. A committed configuration proves this, so it never
+    expires.
 
-    index: entry of that configuration. term: of the sender; the leader that removed the replica had this term or an earlier
-    one. leader: node of the shard's leader, if the sender knows it; else empty.
+    index: the log index of that configuration.
+    term: the sender's term. The leader that removed the replica had this term or an earlier one.
+    leader: the node of the shard's leader, or empty if the sender does not know it.
     """
 
     shard: ShardId
@@ -96,17 +104,20 @@ class RemovedItem(Struct, frozen=True, array_like=True, tag=15):
 
 
 class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
-    """A replica that the shard map does not name asks whether it was removed. If it was, the answer is a RemovedItem."""
+    """A query from a replica that is not in the shard map, asking whether it was removed. If so, the response is a
+    `RemovedItem`.
+    """
 
     shard: ShardId
     replica: ReplicaId
 
 
 class LossItem(Struct, frozen=True, array_like=True, tag=22):
-    """A node tells which replicas it lost. It repeats this until they are replaced.
+    """A node's report of the replicas that it has lost, which it repeats until they are replaced.
 
-    lost: shard and replica of each. blank: the whole store was lost, so the node does not know which other replicas it had.
-    Then `holds` lists all replicas that it has now.
+    lost: the shard and replica ID of each.
+    blank: whether the whole store was lost, so that the node does not know which other replicas it had.
+    holds: if `blank` is set, all replicas that the node has now.
     """
 
     lost: list[tuple[ShardId, ReplicaId]]
@@ -115,9 +126,11 @@ class LossItem(Struct, frozen=True, array_like=True, tag=22):
 
 
 class LostItem(Struct, frozen=True, array_like=True, tag=23):
-    """A leader tells a blank node that it had `replica` of this shard. over: the replica will not be replaced.
+    """A leader's notice to a node that has lost its store, identifying a replica that the node used to host.
 
-    The replicas in `shard` are left out. term: of the leader.
+    shard: the shard's description, without its list of replicas.
+    term: the leader's term.
+    over: whether the replica will not be replaced.
     """
 
     shard: Shard
@@ -127,8 +140,9 @@ class LostItem(Struct, frozen=True, array_like=True, tag=23):
 
 
 class ForwardItem(Struct, frozen=True, array_like=True, tag=2):
-    """Operations of one client stream for one shard, sent by the gateway's node to the shard's leader. traces: of those that
-    belong to some, by their ids.
+    """The operations of one client stream for one shard, forwarded from the gateway's node to the shard's leader.
+
+    traces: the trace context of each traced operation, by operation ID.
     """
 
     shard: ShardId
@@ -138,7 +152,7 @@ class ForwardItem(Struct, frozen=True, array_like=True, tag=2):
 
 
 class AnswerItem(Struct, frozen=True, array_like=True, tag=3):
-    """What the leader's node sends back for one client stream. The deltas are delivered first (see `ReadyBuilder`)."""
+    """The deltas and replies that a leader's node returns for one client stream. The deltas are delivered first."""
 
     stream: int
     deltas: list[Delta]
@@ -146,7 +160,7 @@ class AnswerItem(Struct, frozen=True, array_like=True, tag=3):
 
 
 class GrantItem(Struct, frozen=True, array_like=True, tag=4):
-    """More credit for a watch of a remote client stream."""
+    """Additional flow control credit for a watch on a remote client stream."""
 
     shard: ShardId
     stream: int
@@ -155,37 +169,45 @@ class GrantItem(Struct, frozen=True, array_like=True, tag=4):
 
 
 class CloseItem(Struct, frozen=True, array_like=True, tag=5):
-    """A client stream ended at its gateway. Its watches must be closed."""
+    """A gateway's notice that a client stream has ended, so that its watches must be closed."""
 
     stream: int
 
 
 class ResetItem(Struct, frozen=True, array_like=True, tag=11):
-    """The first item after a loss, and on a new connection. Earlier answers to the receiver's streams may be lost."""
+    """A notice that earlier responses to the receiver's client streams may have been lost.
+
+    It is the first message on a new connection and after any message loss.
+    """
 
 
 class CompileRequest(Struct, frozen=True, array_like=True, tag=24):
-    """A shard's leader asks whether the receiver has compiled this code. If it has, the answer is a CompiledItem."""
+    """A leader's query whether the receiver has compiled a bundle. If it has, the response is a `CompiledItem`."""
 
     code_hash: bytes
 
 
 class CompiledItem(Struct, frozen=True, array_like=True, tag=25):
-    """The sender has compiled this code. engine: what runs it there, see documents.runtime.Program."""
+    """A node's notice that it has compiled a bundle.
+
+    engine: the engine that runs the code on that node. See `cluster.documents.runtime.Program`.
+    """
 
     code_hash: bytes
     engine: str = ""
 
 
 class ReachRequest(Struct, frozen=True, array_like=True, tag=50):
-    """Asks which of these shards' leaders the receiver hears."""
+    """A query that asks a peer which of these shards' leaders it can reach."""
 
     shards: list[ShardId]
 
 
 class ReachReply(Struct, frozen=True, array_like=True, tag=51):
-    """led: of the shards that were asked about, those whose leader the sender hears, or is itself; with term and node of the
-    leader. unheard: how many nodes of the cluster the sender does not hear.
+    """A node's response to a `ReachRequest`, which lists the shard leaders that it can reach.
+
+    led: each queried shard whose leader the sender can reach or is itself, with the leader's term and node.
+    unheard: the number of nodes in the cluster that the sender cannot reach.
     """
 
     led: list[tuple[ShardId, Term, NodeId]]
@@ -193,10 +215,11 @@ class ReachReply(Struct, frozen=True, array_like=True, tag=51):
 
 
 class ArchivedItem(Struct, frozen=True, array_like=True, tag=52):
-    """The sender leads these shards and tells what the archive has of them, so that their logs may be cut there. Without any
-    it only says which archive it has.
+    """A leader's report of its shards' archiving progress, which lets the followers truncate their logs up to that point.
 
-    archive: the id of the sender's archive; empty while that is unknown, and from releases before 0.4.
+    With no shards, the message only identifies the sender's archive.
+
+    archive: the ID of the sender's archive. Empty while it is unknown, and from releases before 0.4.
     """
 
     shards: list[tuple[ShardId, Archived]]
@@ -204,42 +227,43 @@ class ArchivedItem(Struct, frozen=True, array_like=True, tag=52):
 
 
 class BundleRequest(Struct, frozen=True, array_like=True, tag=6):
-    """Asks a peer for a bundle by content hash."""
+    """A request to a peer for a bundle, by content hash."""
 
     code_hash: bytes
 
 
 class BundleReply(Struct, frozen=True, array_like=True, tag=7):
-    """A bundle; empty if the sender does not have it. The receiver checks the hash."""
+    """A requested bundle, which is empty if the sender does not have it. The receiver verifies the hash."""
 
     code_hash: bytes
     bundle: bytes
 
 
 class MetadataRequest(Struct, frozen=True, array_like=True, tag=40):
-    """Asks a peer for all decisions of the system shard, if it has a newer version than this."""
+    """A request to a peer for its cluster metadata, if that is newer than `version`."""
 
     version: int
 
 
 class MetadataReply(Struct, frozen=True, array_like=True, tag=41):
-    """All decisions of the system shard that the sender knows."""
+    """The sender's complete copy of the cluster metadata, encoded."""
 
     metadata: bytes
 
 
 class SnapshotRequest(Struct, frozen=True, array_like=True, tag=8):
-    """A replica whose state is damaged asks its leader for a snapshot."""
+    """A damaged replica's request to its leader for a snapshot."""
 
     shard: ShardId
     sender: ReplicaId
 
 
 class SnapshotOpening(Struct, frozen=True, array_like=True, tag=9):
-    """A leader offers a snapshot. See `cluster.core.snapshot.transfers`.
+    """A leader's offer of a snapshot, which starts a transfer. See `cluster.core.snapshot.transfers`.
 
-    transfer: number of this transfer at the sender. point: the sender's records contain all entries up to here. floor: the
-    sender's log begins after this entry.
+    transfer: the sender's ID for this transfer.
+    point: the sender's checkpoints include all entries up to this index.
+    floor: the sender's log starts after this index.
     """
 
     shard: ShardId
@@ -252,8 +276,11 @@ class SnapshotOpening(Struct, frozen=True, array_like=True, tag=9):
 
 
 class SnapshotPull(Struct, frozen=True, array_like=True, tag=10):
-    """The receiver has stored everything up to the name `after` durably, and asks for what follows. point: it will replay the
-    log after this entry, so the sender must keep its log from there. It is at most the opening's point.
+    """A receiver's request for the next chunk of a snapshot.
+
+    point: the receiver will replay the log after this index, so the sender must retain it. It is at most the point in the
+    offer.
+    after: the receiver has durably stored all checkpoints up to this name.
     """
 
     shard: ShardId
@@ -265,12 +292,13 @@ class SnapshotPull(Struct, frozen=True, array_like=True, tag=10):
 
 
 class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
-    """Records after the name `after`, in the order of their names.
+    """One chunk of a snapshot: the checkpoints that follow the name `after`, in name order.
 
-    records: (stored name, record body). through: no record contains a later entry than this. end: if there are no more records,
-    an encoded SnapshotEnd, and the receiver switches to the snapshot; else empty. interval_end: where the interval of the
-    sender's shard ends. Documents from there on are left out. Releases before 0.3 do not say it, so it is 0. doubted:
-    as in SnapshotEnd, which is the only place where those releases say it.
+    through: no checkpoint includes a later entry than this.
+    records: pairs of stored name and encoded checkpoint.
+    end: in the last chunk, an encoded `SnapshotEnd`, upon which the receiver switches to the snapshot. Otherwise empty.
+    interval_end: the end of the hash range of the sender's shard. Documents beyond it are omitted. 0 from releases before 0.3.
+    doubted: as in `SnapshotEnd`, which is the only place where those releases send it.
     """
 
     shard: ShardId
@@ -287,7 +315,10 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
 
 
 class SnapshotClose(Struct, frozen=True, array_like=True, tag=20):
-    """Either side ends a transfer. done: the receiver needs nothing more. Otherwise the transfer is resumed later."""
+    """A notice from either side that a snapshot transfer has ended.
+
+    done: whether the receiver needs nothing more. Otherwise the transfer is resumed later.
+    """
 
     shard: ShardId
     sender: ReplicaId
@@ -297,7 +328,7 @@ class SnapshotClose(Struct, frozen=True, array_like=True, tag=20):
 
 
 class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
-    """A replica lacks history of the entries first < index <= last, and asks for the rows after the name `after`."""
+    """A replica's request for the history of the entries in (first, last], starting after the row name `after`."""
 
     shard: ShardId
     sender: ReplicaId
@@ -308,14 +339,16 @@ class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
 
 
 class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
-    """History that was asked for, after the name `after`.
+    """One chunk of requested history: the rows that follow the name `after`.
 
-    rows: (stored name, history row). through: the last name that the sender has read. ended: nothing follows it. refused: the
-    sender lacks this history too; the receiver must ask another replica. last: as in the request. end: where the interval of
-    the sender's shard ends. 0.1.0 says neither of these two, so they are 0.
-
-    later: the sender will have something to give. With `refused`, it still gets or hands over the history of a split.
-    Without, this is no answer yet: the request waits for the sender's rate limit.
+    rows: pairs of stored name and history row.
+    through: the last name that the sender has read.
+    ended: whether no rows follow.
+    refused: whether the sender is missing this history too, so that the receiver must ask another replica.
+    last: copied from the request. 0 from release 0.1.0.
+    end: the end of the hash range of the sender's shard. 0 from release 0.1.0.
+    later: whether the sender will have rows to send later. With `refused`, it is still receiving or handing over the history of
+    a split. Without `refused`, the chunk is only an interim response while the request waits for the sender's rate limit.
     """
 
     shard: ShardId
@@ -333,7 +366,7 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
 
 MemberItem = AbsentItem | InviteItem | RemovedItem | InquiryItem | LossItem | LostItem
 PullItem = SnapshotPull | HistoryPull
-"""A pull acknowledges what came before. So it is sent after the sync, like Raft's acknowledgements."""
+"""A pull acknowledges the preceding chunk, so it is sent after the fsync, like Raft's acknowledgments."""
 TransferItem = SnapshotRequest | SnapshotOpening | SnapshotChunk | SnapshotClose | HistoryChunk
 StreamItem = ForwardItem | AnswerItem | GrantItem | CloseItem | ResetItem
 CodeItem = CompileRequest | CompiledItem
@@ -345,17 +378,22 @@ BulkLaneItem = BundleRequest | BundleReply | MetadataRequest | MetadataReply | T
 
 
 class ReadyBuilder(Struct):
-    """Everything that one turn wants done.
+    """Collects the writes, messages and client responses that all shards of a node produce in one turn.
 
-    batch: one atomic write. persisted: (shard, term, sequence) of each Raft state that becomes durable with it.
-    raft_now: messages that may be sent before the sync. raft_after_sync: messages that may be sent only when this batch, and
-        all that a sync was asked for, are durable. Both are per node, like `bulk`.
-    replies, deltas: per client stream. A stream's deltas are delivered before its replies, so a delta that contains position p
-        never comes after the answer at p. earlier: deltas that leave before `deltas`, in this order.
-    round_needed: start a round of heartbeats at once, because a read waits for it.
-    files_kept: uploads whose bytes are durable on this node with everything that was written so far.
-    sync_needed: make everything durable that was written so far, also if this batch is empty or nothing waits for it.
-    complete: how many operations of the batch stay if the replica that runs now raises (`cluster.core.replicas.failures`).
+    batch: the writes, which are applied atomically.
+    persisted: the (shard, term, sequence) of each Raft state that becomes durable with the batch.
+    raft_now: the messages that may be sent before the fsync, by node.
+    raft_after_sync: the messages that must wait until this batch and all earlier writes that requested a sync are durable, by
+    node.
+    bulk: the messages for the bulk connection, by node.
+    replies, deltas: by client stream. A stream's deltas are delivered before its replies, so the delta that includes position p
+    never arrives after the response at p.
+    earlier: deltas that are sent before `deltas`, in this order.
+    round_needed: whether to start a heartbeat round immediately, because a read is waiting for it.
+    files_kept: the uploads that are durable on this node once all writes so far are.
+    sync_needed: whether to sync all writes so far, even if this batch is empty or nothing is waiting for it.
+    complete: the number of batch operations to keep if the running replica raises an exception
+    (`cluster.core.replicas.failures`).
     """
 
     batch: Batch = field(default_factory=Batch)
@@ -372,7 +410,7 @@ class ReadyBuilder(Struct):
     complete: int = 0
 
     def take(self) -> ReadyBuilder:
-        """Take everything out of this turn. It is empty afterwards, and can be used again by all who hold it."""
+        """Return the collected output and reset this builder, so that existing references to it remain usable."""
         taken = structs.replace(self)
         self.batch = Batch()
         self.persisted = []
@@ -413,7 +451,9 @@ class ReadyBuilder(Struct):
         self.deltas.setdefault(stream, []).append(delta)
 
     def crowd_delta(self, stream: StreamKey, delta: Delta) -> None:
-        """A delta for all viewers in a crowd. It stays in order with those for single viewers, who join it and leave it."""
+        """Add a delta for a whole watch group. It stays ordered with the deltas for individual viewers, which join and leave
+        groups.
+        """
         if self.deltas:
             self.earlier.append(self.deltas)
             self.deltas = {}
@@ -426,7 +466,9 @@ class ReadyBuilder(Struct):
         self.raft_after_sync.setdefault(node, []).append(item)
 
     def send_when_durable(self, node: NodeId, item: RaftLaneItem) -> None:
-        """For rare items that rest on writes of earlier turns for which nobody has asked for a sync. Each turn costs one."""
+        """Send a message that depends on unsynced writes of earlier turns. This forces an fsync, so use it only for rare
+        messages.
+        """
         self.sync_needed = True
         self.send_after_sync(node, item)
 

@@ -1,14 +1,14 @@
 """Causal dependencies between the logs of shards, from which a restore finds a consistent cut (`cluster.restore.cut`).
 
-Whatever one document learns from another arrives with a `Cause`: the log entry that last changed the other document. The leader
-records it in the entry that it proposes as a result. The cause travels with the request or the response, so a new leader, which
-repeats the request, obtains it again.
+All information that flows from one document to another carries a `Cause`: the log entry that last changed the source. The
+leader records it in the entry that it proposes as a result. The cause is part of the request or response, so a new leader
+obtains it again when it repeats the request.
 
 | command | cause |
 |---|---|
-| DELIVER, and a CREATE by a document | the sender, when the item became its first one for the target |
-| SENT | the target, when it ran the item or reported on it |
-| FORGET | each sender, when it reported that its item is concluded |
+| DELIVER, and a CREATE by a document | the sender, when the message became its first pending one for the target |
+| SENT | the target, when it ran the message or reported on it |
+| FORGET | each sender, when it reported that its message is complete |
 | LINK | the source, when it exported the value |
 """
 
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
     from cluster.shard.persistence.cache import DocumentCache
 
 UNKNOWN: Final = Cause(-1, 0, 0)
-"""Stands for a cause that a node of release 0.3 or earlier did not report."""
+"""The placeholder for a cause that a node on release 0.3 or earlier did not report."""
 
 NO_CAUSE: Final = Cause(0, 0, 0)
-"""The cause of an answer that depends on no log entry. Every cut includes it."""
+"""The cause of a response that depends on no log entry. Every cut includes it."""
 
 _EXCHANGES: Final = frozenset((CommandKind.DELIVER, CommandKind.SENT, CommandKind.FORGET, CommandKind.LINK))
 
 
 class _EntryCauses(Struct, array_like=True, frozen=True):
-    """An Entry of which only the causes are decoded. They are unset if a leader of release 0.3 or earlier wrote it."""
+    """A log entry with only its causal dependencies decoded. They are unset if a leader on release 0.3 or earlier wrote it."""
 
     semantics: int
     now_ms: int
@@ -53,22 +53,22 @@ _decode_causes = of_msgpack(_EntryCauses, StorageDamaged, "a committed entry doe
 
 
 def cause_at(cache: DocumentCache, index: int) -> Cause:
-    """The applied entry `index` of the cache's shard, as a cause."""
+    """Return the cause that identifies the applied entry `index` of the cache's shard."""
     return Cause(cache.interval[0], cache.lineage.line, index)
 
 
 def cause_of(cache: DocumentCache, live: LiveDocument | None) -> Cause:
-    """The entry since which a document has had its current state. live: None if the document never existed."""
+    """Return the entry that produced a document's current state. `live` is None if the document never existed."""
     return cause_at(cache, max(0 if live is None else live.applied_through, cache.lineage.fork))
 
 
 def newest(causes: Iterable[Cause]) -> list[Cause]:
-    """The newest of these causes in each shard, which implies the others."""
+    """Return the latest cause from each shard, which implies the earlier ones."""
     return list({cause.start: cause for cause in sorted(causes)}.values())
 
 
 def causes_in(payload: bytes) -> list[Cause]:
-    """The causes of a committed entry of any kind and release. Raises StorageDamaged."""
+    """Return the causes of a committed entry of any kind and release. Raises StorageDamaged."""
     if not payload or payload[0] == SPLIT_MARK:
         return []
     causes = _decode_causes(payload).causes

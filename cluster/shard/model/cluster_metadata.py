@@ -1,7 +1,7 @@
 """The cluster metadata: spaces and their code, the shard map, isolated commands and nodes.
 
-The system shard replicates these structs, and nodes store them and send them to each other, so their encoding is a stable
-format. `metadata_cache.py` holds a node's local copy.
+The system shard replicates these structs, and nodes store and exchange them, so their encoding is a stable format.
+`metadata_cache.py` holds a node's local copy.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from cluster.shardmap.recoveries import Recovery
 
 
 class Isolated(Struct, frozen=True, array_like=True):
-    """A command that an operator isolated. Instead of running, it is answered with `Poisoned`, and its document is frozen."""
+    """A command that an operator has isolated. It fails with `Poisoned` instead of running, and its document is frozen."""
 
     shard: int
     index: int
@@ -31,9 +31,11 @@ class Isolated(Struct, frozen=True, array_like=True):
 
 
 class HeldAlarms(Struct, frozen=True, array_like=True):
-    """What a cluster that was restored from an archive holds back: alarms that are due before `until_ms`, Unix milliseconds.
+    """The hold that a restored cluster places on overdue alarms, which may already have fired before the restore.
 
-    per_second: how many of them ring, in the whole cluster. 0 until an operator releases them; no asks are handed out then.
+    until_ms: alarms that are due before this Unix time, in milliseconds, are held.
+    per_second: the cluster-wide rate at which they fire. It is 0 until an operator releases them, and until then no asks are
+    dispatched either.
     """
 
     until_ms: int = 0
@@ -41,7 +43,7 @@ class HeldAlarms(Struct, frozen=True, array_like=True):
 
     @property
     def unreleased(self) -> bool:
-        """Whether no alarm rings and no ask is handed out."""
+        """Whether alarms and asks are still suspended entirely."""
         return self.until_ms > 0 and not self.per_second
 
 
@@ -50,8 +52,10 @@ EVERYTHING_HELD = HeldAlarms((1 << 53) - 1)
 
 
 class ClusterMetadata(Struct, frozen=True, array_like=True):
-    """Everything that the system shard has decided. `version` rises with every change, `members_epoch` with every change of
-    nodes.
+    """The replicated state of the system shard, which describes the whole cluster.
+
+    version: incremented by every change.
+    members_epoch: incremented by every change to the nodes.
     """
 
     version: int = 0
@@ -64,37 +68,38 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
     recoveries: tuple[Recovery, ...] = ()
     access: Access = NO_ACCESS
     bundle_format: int = 1
-    """The newest format of all code that was ever deployed. Nodes that do not know it cannot run the cluster's documents."""
+    """The highest bundle format ever deployed. Nodes that do not support it cannot run the cluster's documents."""
     held_alarms: HeldAlarms = NOTHING_HELD
     balances: tuple[Balance, ...] = ()
     settings: tuple[SpaceSettings, ...] = ()
     parts: tuple[bytes, ...] = ()
-    """Parts of code that is not deployed yet, by their hashes. See `shard/system/parts.py`."""
+    """The hashes of the chunks of bundles that are not deployed yet. See `shard/system/parts.py`."""
     protocol: int = 0
-    """Nodes that speak only older versions of the peer protocol do not understand what was decided since."""
+    """The minimum peer protocol version. Older nodes cannot interpret this metadata."""
     removed_authorities: tuple[Authority, ...] = ()
-    """Nobody else ever gets their names."""
+    """Their names are never reused."""
     wasm_only: tuple[str, ...] = ()
-    """Spaces that take no new code in Python."""
+    """The spaces that reject new Python code."""
     logins: tuple[Login, ...] = ()
     origins: tuple[str, ...] = ()
-    """The ids of the clusters that this one was restored from, if their archives have large files."""
+    """The IDs of the clusters that this one was restored from, if their archives contain large files."""
     next_shard: int = 0
-    """No new shard gets a lower id: a lost majority of the system shard may have given those out."""
+    """The lowest ID for a new shard. Lost replicas of the system shard may have assigned lower ones."""
 
     @property
     def upgraded(self) -> bool:
-        """Whether nodes of releases before 0.2 can never come back: they do not know `access` and what follows, or code of a
-        newer format.
+        """Whether nodes on releases before 0.2 can never rejoin.
+
+        They do not support `access` and the later fields, or newer bundle formats.
         """
         restored = self.held_alarms != NOTHING_HELD
         return self.access != NO_ACCESS or self.bundle_format > 1 or restored or bool(self.balances or self.settings)
 
     @property
     def semantics(self) -> int:
-        """The newest rules of apply that are known to all nodes that can ever come back.
+        """The highest log version that is supported by every node that can still rejoin.
 
-        From version 3 on, a node that runs a format of code or speaks a version of the peer protocol knows the rules of the
+        From version 3 on, a node that supports a bundle format or peer protocol version also supports the log version with the
         same number.
         """
         required = max(self.bundle_format, self.protocol)
@@ -103,17 +108,17 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         return 2 if self.upgraded else SEMANTICS_MIN
 
     def client_address(self, node: str) -> str:
-        """Where clients reach a node; empty if it is not registered."""
+        """Return the address at which clients reach a node, or an empty string if it is not registered."""
         announced, registered = self.access.node(node), find(self.nodes, node)
         if announced is not None and announced.client_address:
             return announced.client_address
         return registered.gateway_address if registered is not None else ""
 
     def encode(self) -> bytes:
-        """The bytes that every release makes of these decisions.
+        """Encode the metadata to the same bytes on every release.
 
-        Releases before 0.2 do not know `access` and what follows. It is left out while it says nothing, so that their replicas
-        of the system document are equal to those of newer ones.
+        Releases before 0.2 do not have `access` and the later fields. Trailing fields with default values are therefore
+        omitted, so that old and new replicas of the system document stay identical.
         """
         values = list(astuple(self))
         values[_SETTINGS] = tuple(each.encodable() for each in self.settings)

@@ -1,11 +1,12 @@
-"""Which nodes have compiled which code, as far as this node knows.
+"""Tracks which nodes have compiled which code, as far as this node knows.
 
-A leader upgrades documents only when a quorum of the shard's voters could run the new code. Otherwise the entry would commit
-and stall apply where the code is missing, and the shard would stop if its leader died.
+A leader upgrades documents only when a quorum of the shard's voters can run the new code. Otherwise the entry would commit and
+stall apply on the nodes without the code, and the shard would stop if its leader failed.
 
-Code in WebAssembly counts only where the same engine runs it as here: others may end a command at another step.
+WebAssembly code counts only on nodes that use the same engine as this one, because another engine may end a command at a
+different step.
 
-Invariant: a node is listed only if it reported the code since its connection last broke. This decides when an upgrade is
+Invariant: a node is listed only if it has reported the code since its connection last broke. This affects when an upgrade is
 proposed, never what the upgrade does.
 """
 
@@ -18,22 +19,26 @@ from cluster.ids import NodeId
 
 
 class Compilations:
-    """own: code that this node compiled. engines: what runs it here, if that is not Python. wanted: code that a leader on this
-    node waits for. revision: rises with every change that may allow an upgrade.
+    """One node's view of which nodes have compiled which bundles.
+
+    own: the bundles that this node has compiled.
+    engines: the engine that runs each of them on this node, unless that is Python.
+    wanted: the bundles that a leader on this node is waiting for.
+    revision: incremented by every change that may allow an upgrade.
     """
 
     __slots__ = ("_heard", "engines", "own", "revision", "wanted")
 
     def __init__(self) -> None:
         self._heard: dict[bytes, dict[NodeId, str]] = {}
-        """By code, and by node, the engine that runs it there."""
+        """The engine that each node uses, by code hash and node."""
         self.own: set[bytes] = set()
         self.engines: dict[bytes, str] = {}
         self.wanted: dict[bytes, None] = {}
         self.revision = 1
 
     def heard(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
-        """Note that a node has compiled this code. Returns whether that is new."""
+        """Record that a node has compiled this code. Return whether that was unknown before."""
         nodes = self._heard.setdefault(code_hash, {})
         if nodes.get(node) == engine:
             return False
@@ -42,18 +47,20 @@ class Compilations:
         return True
 
     def forget_node(self, node: NodeId) -> None:
-        """The connection to a node broke. It may come back with another disk."""
+        """Forget a node whose connection broke, because it may return with a different disk."""
         for nodes in self._heard.values():
             nodes.pop(node, None)
 
     def voters_changed(self) -> bool:
-        """A shard has other voters. Returns whether documents wait for code: the new voters may have reported it long ago."""
+        """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
+        have.
+        """
         if self.wanted:
             self.revision += 1
         return bool(self.wanted)
 
     def keep(self, codes: Iterable[bytes]) -> None:
-        """Forget all other code."""
+        """Forget all code except `codes`."""
         kept = set(codes)
         self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
         self.wanted = {code: None for code in self.wanted if code in kept}
@@ -62,9 +69,9 @@ class Compilations:
         self.revision += 1
 
     def has(self, node: NodeId, code_hash: bytes) -> bool:
-        """Whether a node reported that it has compiled this code, and runs it as this node does."""
+        """Whether a node has reported that it has compiled this code, with the same engine as this node."""
         return self._heard.get(code_hash, NO_ENTRIES).get(node) == self.engines.get(code_hash, "")
 
     def want(self, code_hash: bytes) -> None:
-        """A leader on this node must know which nodes have this code."""
+        """Record that a leader on this node needs to know which nodes have this code."""
         self.wanted[code_hash] = None

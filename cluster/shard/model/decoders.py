@@ -1,4 +1,4 @@
-"""Decoders for bytes that come from a disk or from another node. Each says what it means if they do not decode."""
+"""Decoders for bytes from a disk or another node, each of which raises a specific Moot error for malformed input."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ T = TypeVar("T")
 
 
 def of_json(kind: type[T], error: type[ClusterError], why: str) -> Callable[[bytes], T]:
-    """Decodes JSON of this kind, or raises `error`. why: what its message begins with."""
+    """Return a JSON decoder for `kind` that raises `error` on malformed input. `why` is the prefix of the error message."""
     return _raising(msgspec.json.Decoder(kind).decode, error, why)
 
 
 def of_msgpack(kind: type[T], error: type[ClusterError], why: str) -> Callable[[bytes], T]:
-    """The same for MessagePack."""
+    """Return a MessagePack decoder for `kind` that raises `error` on malformed input, like `of_json`."""
     return _raising(msgspec.msgpack.Decoder(kind).decode, error, why)
 
 

@@ -1,17 +1,17 @@
-"""Lets each item that a document gets from another one run once: remembers the last item of every sender, and its answer.
+"""Deduplicates messages between documents by storing each sender's last message and its response.
 
-A document sends another one its items in order, one at a time (`cluster.shard.proposals.outbox_relay`). An item can come late
-or twice, over the network or from a leader that does not know yet that it was replaced. The memory makes each of them run once.
-It is bounded, so senders are forgotten. Then a late item would look like a new one. So an item has a fence, which the target
-told its sender: it names the target's epoch, and how often the target has forgotten somebody.
+A document sends its messages to each target in order, one at a time (`cluster.shard.proposals.outbox_relay`). A message can
+arrive late or twice, because of the network or a deposed leader. The table is bounded, so senders are evicted, after which a
+late message would look new. Each message therefore carries a fencing token that the sender obtained from the target. It
+consists of the target's epoch and its number of evictions.
 
-Invariant: an item that has run never runs again. What makes this true is
+Invariant: a message that has run never runs again. Three rules ensure this:
 
-- here: an unknown sender needs the present fence, and a known one the present epoch;
-- at the sender: a fence is used only after it was confirmed that the item still waits (`cluster.shard.proposals.delivery`);
-- a sender is forgotten only when its own shard has said that the item is concluded.
+- The target requires the current fencing token from an unknown sender, and the current epoch from a known one.
+- The sender uses a token only after confirming that the message is still pending (`cluster.shard.proposals.delivery`).
+- A sender is evicted only after its own shard has confirmed that the message is complete.
 
-The memory is part of the document's record, also of a deleted one, and is used only while entries are applied.
+The table is part of the document's checkpoint, even after deletion, and is used only during apply.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from cluster.documents.runtime import ItemId
 from cluster.shard.messages.items import Fence
 
 MEMORY_BYTES: Final = 512
-"""Memory of one sender, without the answer."""
+"""The approximate memory used per sender, excluding the response."""
 
 
 class DedupEntry(Struct, frozen=True, array_like=True):
-    """The last item of one sender. code, answer: what came of it."""
+    """The last message that a document received from one sending document, with its result code and response."""
 
     sender: str
     item: ItemId
@@ -41,38 +41,43 @@ class DedupEntry(Struct, frozen=True, array_like=True):
 
 
 class Verdict(enum.Enum):
-    """What to do with an item."""
+    """The deduplication decision for a message from another document."""
 
     RUN = "run"
     REPEAT = "repeat"
-    """It has run. The first answer is given again."""
+    """The message is a duplicate, and receives the stored response."""
     PASSED = "passed"
-    """The sender has sent something later."""
+    """The sender has already sent a later message."""
     FENCED = "fenced"
-    """Its fence is not the present one."""
+    """The message's fencing token is stale."""
     FULL = "full"
-    """There is no room for another sender."""
+    """The table has no space for another sender."""
 
 
 class DedupTable:
-    """The memory of one document. forgets: how often it has forgotten senders."""
+    """One document's deduplication table, which stores the last message from each sending document.
+
+    forgets: the number of times that senders have been evicted.
+    """
 
     __slots__ = ("_last", "forgets")
 
     def __init__(self, stored: Iterable[DedupEntry] = (), forgets: int = 0) -> None:
         self._last = OrderedDict((one.sender, one) for one in stored)
-        """By sender. Whoever has not sent anything for longest comes first."""
+        """The entries by sender, least recently active first."""
         self.forgets = forgets
 
     def __len__(self) -> int:
         return len(self._last)
 
     def last(self, sender: str) -> DedupEntry | None:
-        """The last item of a sender."""
+        """Return a sender's last message, if it is in the table."""
         return self._last.get(sender)
 
     def judge(self, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> Verdict:
-        """What to do with an item. epoch: the document's. senders_max: how many are remembered. Changes nothing."""
+        """Decide how to treat a message, without changing the table. `epoch` is the document's, and `senders_max` is the
+        capacity.
+        """
         known = self._last.get(sender)
         if known is not None and item <= known.item:
             return Verdict.REPEAT if item == known.item else Verdict.PASSED
@@ -81,19 +86,19 @@ class DedupTable:
         return Verdict.FULL if known is None and len(self._last) >= senders_max else Verdict.RUN
 
     def remember(self, heard: DedupEntry) -> None:
-        """An item has run."""
+        """Record an executed message."""
         self._last[heard.sender] = heard
         self._last.move_to_end(heard.sender)
 
     def forget(self, concluded: Iterable[tuple[str, ItemId]]) -> None:
-        """Forget senders whose items are concluded, unless they have sent something later."""
+        """Evict the senders whose messages are complete, unless they have since sent a later one."""
         gone = [sender for sender, item in concluded if (known := self._last.get(sender)) is not None and known.item == item]
         for sender in gone:
             del self._last[sender]
         self.forgets += bool(gone)
 
     def quietest(self, first: int, count: int) -> list[DedupEntry]:
-        """The senders that have not sent anything for longest, without the `first` ones."""
+        """Return up to `count` of the least recently active senders, skipping the `first` ones."""
         return list(islice(self._last.values(), first, first + count))
 
     @property
@@ -102,5 +107,5 @@ class DedupTable:
         return sum(len(one.answer) + MEMORY_BYTES for one in self._last.values())
 
     def stored(self) -> tuple[DedupEntry, ...]:
-        """The items as the record has them. Equal memories give equal values."""
+        """Return the entries as the checkpoint stores them. Equal tables produce equal values."""
         return tuple(self._last.values())

@@ -1,10 +1,10 @@
-"""The deployments of a space, in order, and which code a document gets next.
+"""The ordered deployments of a space, and the rules for which code a document upgrades to next.
 
-A document is upgraded one deployment at a time, so the upgrade hook of each version sees the state that it was written for.
-Deployments that were rolled back are skipped. The plan of a deployment selects keys; other documents keep their code.
+A document is upgraded one deployment at a time, so each version's upgrade hook sees the state that it was written for.
+Rolled-back deployments are skipped. A deployment's plan selects keys, and all other documents keep their code.
 
-Invariant: a document's next code is a later deployment than its present code, so upgrading ends. Apply never reads this: the
-leader puts its decision into the command.
+Invariant: a document's next code is always from a later deployment than its current code, so upgrading terminates. Apply never
+reads this data, because the leader puts its decision into the command.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from hashlib import blake2b
 from msgspec import Struct
 
 DEPLOYMENTS_KEPT_MAX = 128
-"""Deployments that are kept per space. A document with older code keeps that code."""
+"""The number of deployments retained per space. A document with older code keeps that code."""
 PLAN_KEYS_MAX = 256
 
 
 class Plan(Struct, frozen=True, array_like=True):
-    """Which documents get a deployment: these keys, or those with this prefix, or this share of all.
+    """A rollout plan, which selects the documents that receive a deployment: by key, by key prefix or by percentage.
 
-    percent: a higher number only adds documents, because each key has a fixed place between 0 and 99.
+    percent: raising it only adds documents, because each key has a fixed bucket from 0 to 99.
     """
 
     keys: tuple[str, ...] = ()
@@ -30,11 +30,11 @@ class Plan(Struct, frozen=True, array_like=True):
 
     @property
     def everybody(self) -> bool:
-        """Whether the deployment is for all documents."""
+        """Whether the plan selects all documents."""
         return not self.keys and not self.prefix and self.percent >= 100
 
     def includes(self, space: str, key: str) -> bool:
-        """Whether this document gets the code."""
+        """Whether the plan selects this document."""
         if self.keys:
             return key in self.keys
         if not key.startswith(self.prefix):
@@ -43,16 +43,17 @@ class Plan(Struct, frozen=True, array_like=True):
 
 
 def bucket(space: str, key: str) -> int:
-    """The place of a key between 0 and 99. Keys are spread evenly, whatever shard they are in."""
+    """Return a key's rollout bucket, from 0 to 99. Keys are distributed evenly, independently of their shards."""
     digest = blake2b(f"{space}/{key}".encode(), digest_size=8, person=b"moot.plan").digest()
     return int.from_bytes(digest, "big") % 100
 
 
 class Deployment(Struct, frozen=True, array_like=True):
-    """One deployment.
+    """One deployed version of a space's code, with its rollout plan.
 
-    withdrawn: it was rolled back, and documents skip it. returns: for a rollback, whether documents that have the withdrawn
-    code get this one. They do not if that would need an upgrade hook; then they wait for a later deployment.
+    withdrawn: whether it was rolled back, so that documents skip it.
+    returns: for a rollback, whether documents with the withdrawn code move to this deployment. If that would require an upgrade
+    hook, they wait for a later deployment instead.
     """
 
     code_hash: bytes
@@ -65,10 +66,11 @@ class Deployment(Struct, frozen=True, array_like=True):
 
 
 class Space(Struct, frozen=True, array_like=True):
-    """A deployed space.
+    """A space and the history of its code deployments.
 
-    code_hash: of its newest deployment. deployments: rises with each deployment, rollback and retry. A document whose upgrade
-    failed is tried again when it has risen. timeline: the deployments, oldest first.
+    code_hash: the code of the latest deployment.
+    deployments: incremented by each deployment, rollback and retry. A failed upgrade is retried once it has increased.
+    timeline: the deployments, oldest first.
     """
 
     name: str
@@ -80,16 +82,16 @@ class Space(Struct, frozen=True, array_like=True):
 
     @property
     def walked(self) -> tuple[Deployment, ...]:
-        """The timeline. A space that was stored before there were timelines has one deployment."""
+        """The deployments, oldest first. A space that was stored before timelines existed has a single one."""
         return self.timeline or (Deployment(self.code_hash, 0, self.deployed_by, self.deployed_ms),)
 
     def code_for(self, key: str) -> bytes:
-        """The code of a new document: the newest deployment whose plan includes its key."""
+        """Return the code for a new document, from the latest deployment whose plan includes its key."""
         walked = self.walked
         return walked[self._newest(key)].code_hash
 
     def codes_for(self, key: str) -> list[bytes]:
-        """The codes that a new document could have: that of `code_for`, and then older ones."""
+        """Return the candidate code hashes for a new document: that of `code_for` first, then older ones."""
         standing = [deployment for deployment in self.walked if not deployment.withdrawn]
         fitting = [deployment for deployment in standing if deployment.plan.includes(self.name, key)]
         return [deployment.code_hash for deployment in reversed(fitting or standing[:1])]
@@ -100,10 +102,12 @@ class Space(Struct, frozen=True, array_like=True):
         return next((place for place in reversed(standing) if walked[place].plan.includes(self.name, key)), standing[0])
 
     def next_code(self, key: str, code_hash: bytes, *, directly: bool = False) -> bytes | None:
-        """The code that a document with `code_hash` gets next. None if it has the right code, or code that is not in the
-        timeline: then another node knows of a newer deployment.
+        """Return the code that a document with `code_hash` upgrades to next.
 
-        directly: skip to the newest deployment, because one in between has failed.
+        Return None if the document is up to date, or if its code is not in the timeline, which means that another node knows of
+        a newer deployment.
+
+        directly: skip to the latest deployment, because an intermediate one has failed.
         """
         walked = self.walked
         newest = self._newest(key)
@@ -118,7 +122,7 @@ class Space(Struct, frozen=True, array_like=True):
         return None
 
     def deployed(self, deployment: Deployment) -> Space:
-        """The space after one more deployment. If the newest deployment has the same code, only its plan is replaced."""
+        """Return the space with one more deployment. If the latest deployment has the same code, only its plan is replaced."""
         walked = self.walked
         if walked[-1].code_hash == deployment.code_hash and not walked[-1].withdrawn:
             walked = walked[:-1]
@@ -127,14 +131,15 @@ class Space(Struct, frozen=True, array_like=True):
         return Space(*head, timeline)
 
     def behind(self) -> Deployment | None:
-        """The deployment that a rollback returns to: the newest one with other code, of those that are not withdrawn."""
+        """Return the target of a rollback: the latest deployment that has different code and has not been withdrawn."""
         standing = [deployment for deployment in self.walked if not deployment.withdrawn]
         codes = [deployment for deployment in standing if deployment.code_hash != standing[-1].code_hash]
         return codes[-1] if codes else None
 
     def rolled_back(self, by: str, now_ms: int, *, returns: bool) -> Space:
-        """The space after a rollback: the newest code is withdrawn, and the code before it is deployed again to all documents.
-        Raises ValueError if there is none.
+        """Return the space with its latest code withdrawn and the previous code redeployed to all documents.
+
+        Raises ValueError if there is no previous code.
         """
         before = self.behind()
         if before is None:
@@ -149,7 +154,7 @@ class Space(Struct, frozen=True, array_like=True):
         return Space(self.name, before.code_hash, self.deployments + 1, by, now_ms, kept)
 
     def retried(self) -> Space:
-        """The same space, but documents whose upgrade failed are tried again."""
+        """Return the space with its counter incremented, so that failed upgrades are retried."""
         return Space(self.name, self.code_hash, self.deployments + 1, self.deployed_by, self.deployed_ms, self.timeline)
 
     @property
@@ -159,5 +164,5 @@ class Space(Struct, frozen=True, array_like=True):
 
 
 def space_of(name: str, deployment: Deployment) -> Space:
-    """A new space."""
+    """Return a new space with its first deployment."""
     return Space(name, deployment.code_hash, 1, deployment.deployed_by, deployment.deployed_ms, (deployment,))

@@ -1,16 +1,16 @@
-"""What apply did, as one number per entry, so that a leader can compare its followers with little traffic.
+"""A running sum over the effects of applied entries, which lets a leader compare its followers with little traffic.
 
     E(i) = H(i, chains of the documents that entry i changed, in order)        S(i) = S(i - 1) + E(i)  modulo 2^64
 
-A chain covers the whole past of its document. So E(i) shows any earlier difference in the documents of entry i, and a
-difference that was missed is found when the document changes again. An entry that changed nothing because its document is
-frozen counts too, without a chain. Otherwise a replica on which only that document is frozen would never be found.
+A chain covers its document's entire history. E(i) therefore reveals any earlier divergence in the documents of entry i, and a
+missed divergence is detected when the document next changes. An entry that changed nothing because its document is frozen also
+counts, without a chain. Otherwise a document that is frozen on only one replica would never be detected.
 
-Replicas compare S(b) - S(a), the sum over a range, so they need not begin at the same entry. After a restart, replay skips
-entries that records contain already. The digest cannot know their chains, so it begins again after them.
+Replicas compare the sum over a range, S(b) - S(a), so they need not start at the same entry. After a restart, replay skips the
+entries that the checkpoints already include. Their chains are unknown, so the digest restarts after them.
 
-Invariant: no E(i) is missing between `origin` and the last entry. So equal sums mean equal chains, with an error probability of
-2^-64.
+Invariant: no E(i) is missing between `origin` and the last entry. Equal sums therefore imply equal chains, with an error
+probability of 2^-64.
 """
 
 from __future__ import annotations
@@ -20,18 +20,19 @@ from hashlib import blake2b
 from cluster.ids import LogIndex
 
 SUMS_KEPT = 4096
-"""How many entries back ranges can be compared. Up to twice as many sums are kept."""
+"""The number of recent entries over which ranges can be compared. Up to twice as many sums are stored."""
 
 _MODULUS_MASK = (1 << 64) - 1
 
 _NO_SUMS = [0]
-"""Shared by all replicas whose apply did nothing yet. It is never changed."""
+"""Shared by all replicas that have not applied any change yet. It is never modified."""
 
 
 class AppliedDigest:
-    """The sums of one replica.
+    """One replica's running hash sums over its applied entries, which the leader compares to detect divergence.
 
-    origin: entries up to here are not in the sums. told: the newest entry whose sum was sent to the leader.
+    origin: the sums cover only the entries after this index.
+    told: the latest entry whose sum has been sent to the leader.
     """
 
     __slots__ = ("_first", "_sums", "origin", "told")
@@ -40,15 +41,16 @@ class AppliedDigest:
         self.restart(origin)
 
     def restart(self, origin: LogIndex) -> None:
-        """Begin again after `origin`, because the effect of single entries up to there is not known here."""
+        """Restart the sums after `origin`, because the effects of the individual entries up to it are unknown."""
         self.origin = origin
         self.told = origin
         self._first = origin
         self._sums = _NO_SUMS
 
     def begin_behind(self, place: LogIndex) -> bool:
-        """Count only entries after `place`, or after the first later one whose sum is still kept. Returns whether that changed
-        anything.
+        """Rebase the sums to start after `place`, or after the oldest stored sum if that is later.
+
+        Return whether they changed.
         """
         place = max(place, self._first)
         if not self.origin < place < self.index:
@@ -61,7 +63,7 @@ class AppliedDigest:
         return True
 
     def retell(self) -> bool:
-        """The leader may not have received the sums. Returns whether there is something to send again."""
+        """Mark all sums as unsent, because the leader may have missed them. Return whether there is anything to resend."""
         self.told = self.origin
         return self.told != self.index
 
@@ -77,11 +79,11 @@ class AppliedDigest:
 
     @property
     def total(self) -> int:
-        """The sum through `index`. It also holds for later entries that changed nothing."""
+        """The sum through `index`, which is also the sum through any later entries that changed nothing."""
         return self._sums[-1]
 
     def add(self, index: LogIndex, chains: bytes) -> None:
-        """Add entry `index`, which left its documents with these chains. Entries that were left out changed nothing."""
+        """Add entry `index`, after which its documents have these chains. Skipped indexes count as having changed nothing."""
         if self._sums is _NO_SUMS:
             self._sums = [0]
         sums = self._sums
@@ -100,8 +102,9 @@ class AppliedDigest:
             self._first = LogIndex(self._first + SUMS_KEPT)
 
     def through(self, index: LogIndex) -> int | None:
-        """The sum through `index`; None if that is no longer kept. An entry after the last one counts as one that changed
-        nothing, so `index` must be applied.
+        """Return the sum through `index`, or None if it is no longer stored.
+
+        `index` must have been applied, because entries after the last recorded one count as having changed nothing.
         """
         place = index - self._first
         if place < 0:
@@ -110,5 +113,5 @@ class AppliedDigest:
 
 
 def difference(later: int, earlier: int) -> int:
-    """The sum over a range."""
+    """Return the sum over a range, given the sums at its two ends."""
     return (later - earlier) & _MODULUS_MASK

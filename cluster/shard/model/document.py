@@ -1,14 +1,14 @@
-"""A document in memory, and its record: the one durable value that it is loaded from and saved to.
+"""A document in memory, and its checkpoint: the single durable value that it is loaded from and saved to.
 
-Invariant: all replicas at one position of a document have the same record, byte for byte. So a record holds nothing that only
-one node knows, and `applied_through` is the last entry that changed this document, not the last entry that this node applied.
+Invariant: all replicas at the same position of a document have byte-identical checkpoints. A checkpoint therefore contains no
+node-local data, and `applied_through` is the last entry that changed the document, not the last entry that the node applied.
 
-The chain is a hash over the document's whole past. It is extended once per entry, after the entry's last command:
+The chain is a hash of the document's entire history. It is extended once per entry, after the entry's last command:
 
-    chain = H(chain, position, time, headers and codes, H(seed, payloads, answers, tracked writes))
+    chain = H(chain, position, time, headers and codes, H(seed, payloads, responses, tracked writes))
 
-The inner digest is salted by the seed. So the content of an entry can be erased from history, and the chain can still be
-verified. Nothing is sent between two commands of an entry, so nobody sees a document that is ahead of its chain.
+The inner digest is salted with the seed, so an entry's content can be erased from the history while the chain remains
+verifiable. Nothing is sent between two commands of an entry, so no observer sees a document that is ahead of its chain.
 """
 
 from __future__ import annotations
@@ -40,32 +40,34 @@ if TYPE_CHECKING:
 
 RECORD_FORMAT = 1
 STUB_FORMAT = 2
-"""Of a stub: what stays of a record when the archive has its state and sessions (`cluster.shard.apply.shelving`)."""
+"""The format of a stub, which is what remains of a cold document's checkpoint (`cluster.shard.apply.shelving`)."""
 CHAIN_BYTES = 32
 NO_CHAIN = bytes(CHAIN_BYTES)
 DOCUMENT_MEMORY_BYTES = 3_072
-"""Memory of the smallest document. Its record has a hundred bytes, but it consists of a few dozen objects. Measured by
-tests/shard/persistence/test_cache.py."""
+"""The memory used by the smallest document, as measured by tests/shard/persistence/test_cache.py.
+
+Its checkpoint has about a hundred bytes, but in memory it consists of a few dozen objects.
+"""
 FREEZE_AFTER_POISON = "poison"
 FREEZE_AFTER_DIVERGENCE = "divergence"
 
 
 class DocumentCheckpoint(Struct, array_like=True, frozen=True):
-    """The durable value of one document, always written whole.
+    """The stored state of one document, which is always written as a whole.
 
-    applied_through: Raft index of the last entry that changed the document. Replay skips commands up to and including it.
+    applied_through: the Raft index of the last entry that changed the document. Replay skips commands up to and including it.
     alive: False for the tombstone of a deleted document, which keeps its sessions.
-    frozen: why the document takes no commands; empty when it takes them.
-    upgraded_index: position of the newest upgrade in this epoch; 0 if there was none. upgrade_failed: number of the deployment
-        whose upgrade failed, 0 if none did. The document keeps its code until there is a newer deployment.
-    heard, forgets: what it remembers of others that send it something (`cluster.shard.model.deduplication`).
-    parting: what it had sent and was still on its way when it was deleted.
-    shown: what the document gives to aggregates of its code. Left out if that is nothing.
-    pack: the object of the archive that has the rest. Only stubs have it; they have no state and no sessions.
-    last_row: where the last row of its history begins, if the pack has that too (`cluster.shard.persistence.last_rows`).
-    healed: the first and the last of the newest run of epochs that only heals separate (`cluster.shard.apply.heals`). Left out
-        if the document was never healed.
-    aborted_ms: the times of its recently aborted commands (`cluster.shard.apply.aborts`). Left out if there are none.
+    frozen: the reason why the document rejects commands, or empty if it is not frozen.
+    upgraded_index: the position of the latest upgrade in this epoch, or 0 if there was none.
+    upgrade_failed: the number of the deployment whose upgrade failed, or 0. The document keeps its code until a newer one.
+    heard, forgets: the deduplication table for messages from other documents (`cluster.shard.model.deduplication`).
+    parting: the outgoing messages that were still in flight when the document was deleted.
+    shown: the document's exports to aggregates. Omitted if there are none.
+    pack: the archive object that holds the rest of a cold document. Set only in stubs, which have no state or sessions.
+    last_row: where the last history row starts, if the pack holds that row too (`cluster.shard.persistence.last_rows`).
+    healed: the first and last epoch of the latest run of epochs that are separated only by heals (`cluster.shard.apply.heals`).
+    Omitted if the document was never healed.
+    aborted_ms: the times of recently aborted commands (`cluster.shard.apply.aborts`). Omitted if there are none.
     """
 
     format: int
@@ -91,12 +93,12 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
 
     @property
     def runs(self) -> bool:
-        """Whether its document can be loaded with its code."""
+        """Whether the document exists and is not cold, so that it can be loaded with its code."""
         return self.alive and not self.pack
 
 
 class CheckpointHead(Struct, array_like=True, frozen=True, gc=False):
-    """The first fields of a `DocumentCheckpoint`: what can be told of it without its state and sessions."""
+    """The leading fields of a `DocumentCheckpoint`, which can be decoded without its state and sessions."""
 
     format: int
     applied_through: int
@@ -110,14 +112,14 @@ class CheckpointHead(Struct, array_like=True, frozen=True, gc=False):
 _encoder = msgspec.msgpack.Encoder()
 _decode_record = of_msgpack(DocumentCheckpoint, StorageDamaged, "a document record does not decode")
 decode_head = of_msgpack(CheckpointHead, StorageDamaged, "a document record does not decode")
-"""Reads the beginning of a record, for who reads very many."""
+"""Decodes only the header of a checkpoint, for scans over many of them."""
 _payload = attrgetter("payload")
 _header = attrgetter("kind", "channel", "principal")
 _code, _answer, _writes = attrgetter("code"), attrgetter("answer"), attrgetter("writes")
 
 
 def waiting_of(body: bytes) -> Waiting:
-    """The things that the document of a stored record waits for; nothing if the record does not decode."""
+    """Return the pending work recorded in an encoded checkpoint. A malformed checkpoint has none."""
     try:
         record = decode_record(body)
     except StorageDamaged:
@@ -134,7 +136,7 @@ def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
 
 
 def decode_record(body: bytes) -> DocumentCheckpoint:
-    """Read a record. Raises StorageDamaged."""
+    """Decode a checkpoint. Raises StorageDamaged."""
     record = _decode_record(body)
     if record.format not in (RECORD_FORMAT, STUB_FORMAT):
         raise StorageDamaged(f"record format {record.format} is neither {RECORD_FORMAT} nor {STUB_FORMAT}")
@@ -142,16 +144,16 @@ def decode_record(body: bytes) -> DocumentCheckpoint:
 
 
 def packs_of(bodies: list[bytes]) -> set[str]:
-    """The packs of the archive that the documents of these records need. Raises StorageDamaged."""
+    """Return the archive packs that these checkpoints reference. Raises StorageDamaged."""
     return {decode_record(body).pack for body in bodies if decode_head(body).format == STUB_FORMAT}
 
 
 class Ran(Struct):
-    """The commands of one document that ran in one entry and epoch, in order, and how each ended.
+    """The commands that one document executed in one entry and epoch, in order, with their outcomes.
 
-    first_index, first_seed: position and seed of the first command.
-    endings: codes, answers and writes of the outcomes; empty until the chain is extended.
-    before, after: the start of the chain before and after these commands; empty until then, too.
+    first_index, first_seed: the position and seed of the first command.
+    endings: the result codes, responses and writes of the outcomes. Empty until the chain is extended.
+    before, after: prefixes of the chain before and after these commands. Empty until the chain is extended.
     """
 
     epoch: int
@@ -167,24 +169,29 @@ class Ran(Struct):
 
 
 class LiveDocument:
-    """One document in memory: alive, deleted (a tombstone), not yet created (epoch 0), or shelved.
+    """The in-memory state of one document, which may be active, deleted (a tombstone), not yet created (epoch 0) or cold.
 
-    pack: where the archive has its state and sessions, if it is shelved. Only apply, and what compares replicas, see such a
-    document: see `DocumentCache.find`. last_row, healed, aborted_ms: see `DocumentCheckpoint`.
+    pack: the archive object that holds a cold document's state and sessions. Only apply and divergence checks see cold
+    documents (see `DocumentCache.find`).
+    last_row, healed, aborted_ms: see `DocumentCheckpoint`.
+    heard: the deduplication table, or None until another document has sent a message.
 
-    Not in the record, and different from node to node:
+    These fields are local to the node and are not part of the checkpoint:
 
-    replay_through: applied_through of the record that it was loaded from. Commands of entries up to here are in it already.
-    first_unsaved: Raft index of the oldest entry that the stored record lacks; 0 if it lacks none. unsaved_bytes: bytes of the
-        commands that the stored record lacks.
-    touched_ms: node's clock at the last command or read, to evict the oldest first. weighed_bytes: size that the cache counts.
-    epoch_floor: a document of this name is created in a later epoch than this one.
-    heard: None until another document has sent it something.
-    shown: what the document gave to aggregates when it was last written or looked at; None if it did not live.
-    rested: whether its history may begin with what the stored record has (`cluster.shard.persistence.old_history`).
-    code_revision: revision (see Compilations) at which the document was found to have the right code.
-    events: what its newest commands emitted, until viewers are served. watchers: those viewers, while there are some.
-    ring: recent changes as (index after, changes, bytes), for viewers that are behind. ring_bytes: their size.
+    replay_through: `applied_through` of the checkpoint that was loaded. Replay skips the entries up to this index.
+    first_unsaved: the Raft index of the oldest entry that the stored checkpoint does not include, or 0 if it is up to date.
+    unsaved_bytes: the size of the commands that the stored checkpoint does not include.
+    touched_ms: the node's clock at the last command or read, for LRU eviction.
+    weighed_bytes: the size that the cache has accounted for.
+    epoch_floor: if the document is created, its epoch must be higher than this.
+    shown: the exports to aggregates as of the last checkpoint or evaluation, or None if the document did not exist.
+    rested: whether the history may depend on the stored checkpoint as its starting state
+    (`cluster.shard.persistence.old_history`).
+    code_revision: the `Compilations.revision` at which the document was found to have the right code.
+    events: the events that the latest commands emitted, until viewers are served.
+    watchers: the document's viewers, while it has any.
+    ring: recent changes as (resulting index, changes, bytes), for lagging viewers.
+    ring_bytes: the total size of those changes.
     """
 
     __slots__ = (
@@ -245,7 +252,7 @@ class LiveDocument:
         self.unsaved_bytes = 0
         self.touched_ms = 0.0
         self.stored_waiting = NOT_WAITING
-        """The same as `waiting`, as the index on disk has it."""
+        """The value of `waiting` that the on-disk index reflects."""
         self.events: EventBuffer | None = None
         self.watchers: Watchers | None = None
         self.ring: deque[tuple[int, Any, int]] = deque()
@@ -259,7 +266,7 @@ class LiveDocument:
 
     @classmethod
     def load(cls, document: DocumentId, body: bytes, program: Program | None) -> LiveDocument:
-        """Load a document from its stored record. `program` is None unless the record `runs`. Raises StorageDamaged."""
+        """Load a document from its checkpoint. `program` is None unless the checkpoint `runs`. Raises StorageDamaged."""
         record = decode_record(body)
         live = cls(document)
         live.epoch = record.epoch
@@ -285,7 +292,7 @@ class LiveDocument:
         return live
 
     def begin(self, program: Program, instance: Instance, code_hash: bytes, epoch: int, index: int) -> None:
-        """Begin an epoch with this code and state: the document is created, forked or thawed."""
+        """Start an epoch with this code and state, when the document is created, forked or thawed."""
         self.program = program
         self.instance = instance
         self.code_hash = code_hash
@@ -299,7 +306,7 @@ class LiveDocument:
         self.clear_ring()
 
     def take_sent(self, record: DocumentCheckpoint) -> None:
-        """Take over what a record says about messages from and to other documents."""
+        """Adopt a checkpoint's state for messages from and to other documents."""
         self.heard = DedupTable(record.heard, record.forgets) if record.heard or record.forgets else None
         self.parting = record.parting
         self.healed = record.healed
@@ -310,18 +317,21 @@ class LiveDocument:
 
     @property
     def awaits_repair(self) -> bool:
-        """Whether it is frozen after aborts or an isolation."""
+        """Whether the document was frozen by aborts or an isolation."""
         return self.frozen == FREEZE_AFTER_POISON and self.alive
 
     @property
     def due_ms(self) -> int | None:
-        """When the earliest alarm or ask is due, in Unix milliseconds. None if there is none, or if the document is frozen."""
+        """The Unix time in milliseconds at which the next alarm or ask is due.
+
+        None if there is none or the document is frozen.
+        """
         pending = None if self.instance is None or self.frozen else self.instance.pending
         return None if pending is None else pending.due_ms
 
     @property
     def waiting(self) -> Waiting:
-        """The things that it waits for now. A frozen document waits for nothing but an operator. Its files stay."""
+        """The document's current pending work. A frozen document waits only for an operator, but still references its files."""
         instance = self.instance
         blobs = None if instance is None else instance.blobs
         files = () if blobs is None else _sorted(blobs.files)
@@ -334,56 +344,59 @@ class LiveDocument:
         return Waiting(due_ms, asked, bool(instance.connections), woken, self.sends, files)
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
-        """Its open asks to somebody, oldest first."""
+        """Return the open asks addressed to a principal, oldest first."""
         pending = None if self.instance is None else self.instance.pending
         return [] if pending is None else pending.open_asks(who)
 
     @property
     def sends(self) -> bool:
-        """Whether something that it sent is on its way."""
+        """Whether the document has outgoing messages in flight."""
         return bool(self.parting) or (self.instance is not None and bool(self.instance.outbox))
 
     def has_sent(self, item: ItemId) -> bool:
-        """Whether an item that it sent is on its way."""
+        """Whether this outgoing message is still in flight."""
         outbox = None if self.instance is None else self.instance.outbox
         return (outbox is not None and outbox.has(item)) or any(one.id == item for one in self.parting)
 
     def first_items(self) -> dict[str, Item]:
-        """The first item for each target. Before those of the living document come those of a deleted one."""
+        """Return the first pending message for each target. Messages from before a deletion come first."""
         outbox = None if self.instance is None else self.instance.outbox
         first = {} if outbox is None else outbox.first(alone=not self.parting)
         found = {to: self._marked(item) for to, item in first.items()}
         return found | {item.to: item for item in reversed(self.parting)} if self.parting else found
 
     def items_news(self) -> dict[str, Item | None] | None:
-        """The difference between `first_items` now and when one of the two was last asked. None if that is not known."""
+        """Return the changes to `first_items` since either method was last called, or None if they are unknown."""
         outbox = None if self.instance is None else self.instance.outbox
         news = None if outbox is None else outbox.news()
         return None if news is None else {to: item and self._marked(item) for to, item in news.items()}
 
     def part(self) -> None:
-        """The document is deleted. The items that it has on their way stay."""
+        """Delete the document's state, but keep its outgoing messages that are still in flight."""
         if self.instance is not None and self.instance.outbox is not None:
             self.parting += tuple(map(self._marked, self.instance.outbox.all()))
         self.instance = self.program = None
 
     def _marked(self, item: Item) -> Item:
-        """An item of the state, marked if the document's history was cut after it was sent."""
+        """Return an outgoing message, flagged as `cut` if commands may have been lost since it was sent."""
         return item if self.uncut_epoch <= item.id[0] <= self.epoch else msgspec.structs.replace(item, cut=True)
 
     @property
     def uncut_epoch(self) -> int:
-        """The earliest epoch since which no command was lost. A thaw or a recovery may lose commands; a heal does not."""
+        """The earliest epoch since which no command has been lost.
+
+        A thaw or recovery may lose commands, but a heal does not.
+        """
         return self.healed[0] if self.healed is not None and self.healed[1] == self.epoch else self.epoch
 
     @property
     def parting_bytes(self) -> int:
-        """Approximate size of what it had sent before it was deleted."""
+        """The approximate size of the messages that are still in flight from before a deletion."""
         return sum(len(item.payload) + len(item.defaults) + ITEM_BYTES for item in self.parting)
 
     @property
     def next_epoch(self) -> int:
-        """The epoch in which it begins when it is created."""
+        """The epoch that the document gets if it is created."""
         return max(self.epoch, self.epoch_floor) + 1
 
     @property
@@ -391,7 +404,7 @@ class LiveDocument:
         return Position(self.epoch, self.index)
 
     def show(self) -> bytes | None:
-        """The values that it gives to aggregates now. None if it does not live."""
+        """Compute the document's current exports to aggregates. Return None if it does not exist."""
         if self.instance is None:
             self.shown = None
         else:
@@ -399,7 +412,7 @@ class LiveDocument:
         return self.shown
 
     def record(self) -> bytes:
-        """The record of the present state: the bytes of a `DocumentCheckpoint`."""
+        """Encode the current state as a `DocumentCheckpoint`."""
         if self.pack:
             return self._stub()
         state = self.instance.dump() if self.instance is not None else b""
@@ -422,13 +435,15 @@ class LiveDocument:
         )
 
     def _stub(self) -> bytes:
-        """The rest of the record, while the archive has its state and sessions."""
+        """Encode the stub of a cold document, whose state and sessions are in the archive."""
         place = (STUB_FORMAT, self.applied_through, self.epoch, self.index, True, "", self.code_hash, b"", (0, ()), self.chain)
         packed = (self.pack,) if self.last_row is None else (self.pack, self.last_row)
         return _encoder.encode((*place, self.upgraded_index, self.upgrade_failed, (), 0, (), self.shown or b"", *packed))
 
     def _exchanged(self) -> tuple[Any, ...]:
-        """The fields about other documents. They are left out if they say nothing, as in releases before 0.2."""
+        """Return the trailing fields of the checkpoint. Empty ones are omitted, so the bytes match those of releases before
+        0.2.
+        """
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
         if self.aborted_ms:
@@ -440,7 +455,7 @@ class LiveDocument:
         return () if self.heard is None and not self.parting else (*heard, self.parting)
 
     def record_bytes(self) -> int:
-        """Approximate size of the record."""
+        """Return the approximate size of the checkpoint."""
         state = self.instance.size_bytes() if self.instance is not None else 0
         heard = self.heard.size_bytes if self.heard is not None else 0
         return (
@@ -453,13 +468,13 @@ class LiveDocument:
         )
 
     def size_bytes(self) -> int:
-        """Approximate size in memory: its objects, its state, and the changes that are kept for viewers."""
+        """Return the approximate size in memory, including the state and the changes that are kept for viewers."""
         state = self.instance.size_bytes() if self.instance is not None else 0
         heard = self.heard.size_bytes if self.heard is not None else 0
         return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + heard + self.parting_bytes + self.ring_bytes
 
     def extend_chain(self, ran: Ran) -> None:
-        """Extend the chain by the commands of one entry and their outcomes. A second call changes nothing."""
+        """Extend the hash chain with one entry's commands and their outcomes. This is idempotent."""
         if ran.after:
             return
         chain, commands = self.chain, ran.commands
@@ -474,7 +489,7 @@ class LiveDocument:
         ran.after = after[:CHAIN_MARK_BYTES]
 
     def push_change(self, outcome: Outcome, ring_bytes_max: int) -> None:
-        """Keep a change for viewers that are behind. The oldest changes are dropped when the ring is full."""
+        """Keep a change for lagging viewers. The oldest changes are dropped when the ring buffer is full."""
         ring, cost = self.ring, outcome.change_bytes + 64
         ring.append((self.index, outcome.changes, cost))
         size = self.ring_bytes + cost
@@ -483,14 +498,14 @@ class LiveDocument:
         self.ring_bytes = size
 
     def changes_since(self, index: int) -> list[Any] | None:
-        """Changes after position `index` of this epoch, or None if the ring no longer has all of them."""
+        """Return the changes after position `index` of this epoch, or None if the ring buffer no longer has all of them."""
         if index == self.index:
             return []
         ring = self.ring
         if not ring or ring[0][0] > index + 1 or index > self.index:
             return None
         newest: list[Any] = []
-        for at, changes, _ in reversed(ring):  # most viewers lack only the newest ones
+        for at, changes, _ in reversed(ring):  # most viewers are missing only the latest changes
             if at <= index:
                 break
             if changes is not None:
@@ -499,6 +514,6 @@ class LiveDocument:
         return newest
 
     def clear_ring(self) -> None:
-        """Forget all changes, because viewers cannot use them any more: the document was deleted, created or replaced."""
+        """Drop all changes, which viewers can no longer use because the document was deleted, created or replaced."""
         self.ring.clear()
         self.ring_bytes = 0

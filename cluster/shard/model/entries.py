@@ -1,7 +1,7 @@
-"""What the log holds: commands, batched into entries. The leader encodes each entry once.
+"""The log format: commands, batched into entries. The leader encodes each entry once.
 
-A command carries everything that its handler may observe, together with the entry's time and seed. Apply reads nothing else, so
-every replica gets the same result.
+A command and its entry's timestamp and seed contain everything that a handler may observe. Apply reads nothing else, so every
+replica gets the same result.
 """
 
 from __future__ import annotations
@@ -22,21 +22,27 @@ from cluster.shard.model.decoders import of_msgpack
 from cluster.shardmap.map import Split
 
 SEMANTICS = 4
-"""Version of the rules that apply follows: see `RULES`."""
+"""The latest log version, which selects the rules that apply follows. See `RULES`."""
 
 SEMANTICS_MIN = 1
-"""The version of release 0.1. Leaders write it until no such node can come back: see `ClusterMetadata.semantics`."""
+"""The log version of release 0.1. Leaders write it until no such node can rejoin (see `ClusterMetadata.semantics`)."""
 
 
 class Rules(NamedTuple):
-    """What differs between the versions of the log.
+    """The feature flags of one log version, which determine how its entries are applied.
 
-    keeps_keys: documents keep forgotten idempotency keys (`cluster.session.forgotten_keys`). limits_answers: the bytes of
-    remembered answers are limited. many_sessions: documents remember more sessions. shelves, erases: leaders may log that.
-    stays_deleted: a creation on first use is refused behind a deletion. ends_chain: an erasure or a thaw leaves nothing of its
-    own entry's earlier epochs in the new chain. marks_spelling: an answer is kept without a digest if its command was checked
-    against other code than the document has. erases_frozen: an erasure runs also on a replica that has frozen the document.
-    isolates: leaders may log the isolation or the abort of a command. heals: leaders may log a heal.
+    keeps_keys: documents track evicted idempotency keys (`cluster.session.forgotten_keys`).
+    limits_answers: the total size of stored responses is limited.
+    many_sessions: documents retain more sessions.
+    shelves: leaders may offload cold documents.
+    erases: leaders may log erasures.
+    stays_deleted: creation on first use is rejected after a deletion.
+    ends_chain: after an erasure or thaw, the new chain includes nothing from earlier epochs in the same entry.
+    marks_spelling: a response is stored without a payload digest if its command was validated against code other than the
+    document's.
+    erases_frozen: an erasure runs even on a replica that has frozen the document.
+    isolates: leaders may log the isolation or abort of a command.
+    heals: leaders may log heals.
     """
 
     keeps_keys: bool = True
@@ -58,25 +64,27 @@ _RULES_2 = _RULES_3._replace(
 )
 _RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, shelves=False, erases=False)
 RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: Rules()}
-"""By version. A rule that holds in all that are left can go, with the branches that ask for it."""
+"""The rules by log version. A flag that is set in all supported versions can be removed, along with its branches."""
 
 COMMANDS_MAX = 512
-"""Commands in one entry. More are put into several entries, so that apply answers clients in pieces. Otherwise all of them
-would get their answers at once and send their next commands at once. Entries are cheap: they share appends, writes and syncs.
+"""The maximum number of commands in one entry.
+
+Larger batches are split so that apply responds to clients incrementally. Otherwise all clients would receive their responses,
+and send their next commands, simultaneously. Entries are cheap, because they share appends, writes and fsyncs.
 """
 
 ENTRY_BYTES_MAX = 4 * 1024 * 1024
-"""Payload bytes in one entry. A larger command has an entry of its own."""
+"""The maximum payload size of one entry. A larger command gets an entry of its own."""
 
 SEED_BYTES = 32
 SEED_OWN_BYTES = 4
-"""The last bytes of a seed. The seeds of one entry's commands differ only there."""
+"""The number of trailing bytes in which the seeds of one entry's commands differ."""
 
 CHAIN_MARK_BYTES = 8
 
 
 class CommandKind(enum.IntEnum):
-    """Stable numbers: they are in the log."""
+    """The kind of a logged command. The numbers are stored in the log, so they must not change."""
 
     CREATE = 1
     SEND = 2
@@ -100,54 +108,57 @@ class CommandKind(enum.IntEnum):
 
     @property
     def public_name(self) -> str:
-        """Its name in admin.proto."""
+        """The kind's name in admin.proto."""
         return f"COMMAND_KIND_{'MESSAGE' if self is CommandKind.SEND else self.name}"
 
 
 SUBSCRIBER = "documents@moot"
-"""In whose name documents follow what others export, and the sender of the updates. No client can use it."""
+"""The principal that subscribes to exports on behalf of documents and sends the updates. Clients cannot use it."""
 
 DOCUMENTS = "@moot"
-"""The end of every principal that a document or a leader acts as. Gateways accept no client of this authority."""
+"""The suffix of every principal that a document or leader acts as. Gateways reject clients of this authority."""
 
 _DOCUMENT = "document:"
 
 
 def principal_of(document: str) -> str:
-    """In whose name a document, `space/key`, sends something. No client can use it."""
+    """Return the principal under which the document `space/key` sends messages. Clients cannot use it."""
     return f"{_DOCUMENT}{document}{DOCUMENTS}"
 
 
 def sender_in(principal: str) -> str:
-    """The document that such a principal stands for."""
+    """Return the address of the document that a document principal represents."""
     return principal.removeprefix(_DOCUMENT).removesuffix(DOCUMENTS)
 
 
 def is_document(principal: str) -> bool:
-    """Whether a document acts in this name."""
+    """Whether this principal represents a document."""
     return principal.startswith(_DOCUMENT) and principal.endswith(DOCUMENTS)
 
 
 FILES = "files@moot"
-"""In whose name a gateway reads the parts of a file, after the document has shown it to the caller. No client can use it."""
+"""The principal under which a gateway reads a file's chunks once the caller is authorized to see it. Clients cannot use it."""
 
 ADDERS = "adders@moot"
-"""The sender of what a node has merged of its clients (`cluster.core.clients.tallies`). No client can use it."""
+"""The principal that sends a node's coalesced tally increments (`cluster.core.clients.tallies`). Clients cannot use it."""
 
 TIME_PRINCIPAL = "system:time@moot"
-"""The sender of commands that a leader makes when their time has come: alarms, and the end of asks. No client can use it."""
+"""The principal that sends a leader's timed commands, for alarms and expired asks. Clients cannot use it."""
 
 
 class LogCommand(Struct, array_like=True, frozen=True, gc=False):
-    """One input to one document.
+    """One command for one document, as stored in the Raft log.
 
-    channel: the handler. With ALARM_CHANNEL and ANSWER_CHANNEL the payload names the alarm or ask. With CONNECT_CHANNEL and
-        DISCONNECT_CHANNEL it names a connection of the principal. With LINK_CHANNEL it is an update, with DELIVER_CHANNEL what
-        another document has sent, with SENT_CHANNEL what came of an item, with REPAIR_CHANNEL, ERASE_CHANNEL and
-        the like an operator's order.
-    code_hash: CREATE: the code that the document gets. SEND: the code that the payload was checked against. If the document
-        runs other code when the command is applied, the payload is checked again.
-    session, sequence, acked_through: see `cluster.session.table`. With an empty session nothing is remembered.
+    channel: the handler, or a reserved channel that determines the meaning of the payload:
+        ALARM_CHANNEL, ANSWER_CHANNEL: it identifies the alarm or ask.
+        CONNECT_CHANNEL, DISCONNECT_CHANNEL: it identifies one of the principal's connections.
+        LINK_CHANNEL: it is an update of a link.
+        DELIVER_CHANNEL: it is a message from another document.
+        SENT_CHANNEL: it is the result of an outgoing message.
+        REPAIR_CHANNEL, ERASE_CHANNEL and similar: it is an operator's request.
+    session, sequence, acked_through: see `cluster.session.table`. A command without a session is not deduplicated.
+    code_hash: for CREATE, the new document's code. For SEND, the code that the payload was validated against. If the document
+    runs different code when the command is applied, the payload is validated again.
     """
 
     kind: int
@@ -163,11 +174,15 @@ class LogCommand(Struct, array_like=True, frozen=True, gc=False):
 
 
 class Entry(Struct, array_like=True, frozen=True):
-    """One log entry. Within a shard `now_ms` never decreases. `seed` is 32 bytes from the leader's operating system. limits: of
-    those spaces whose owners have set some. They are here so that all replicas run a command under the same ones.
-    traces: of commands that belong to some, by their places (`cluster.shard.model.traces`). Apply does not look at them.
+    """One Raft log entry: a batch of commands with a shared timestamp and random seed.
+
+    now_ms: the timestamp, which never decreases within a shard.
+    seed: 32 random bytes from the leader's operating system.
+    limits: the limits of the spaces that override them. They are logged so that all replicas run a command under the same
+    limits.
+    traces: the trace context of each traced command, by offset (`cluster.shard.model.traces`). They do not affect outcomes.
     causes: the entries of other shards on which the commands depend (`cluster.shard.model.causes`). None unless a command comes
-    from another document. They do not affect the state of any document.
+    from another document. They do not affect any document's state.
     """
 
     semantics: int
@@ -180,7 +195,7 @@ class Entry(Struct, array_like=True, frozen=True):
 
 
 class Abort(Struct, array_like=True, frozen=True):
-    """Why a node has interrupted a command: see `cluster.documents.runaways.Runaway`."""
+    """The reason why a node interrupted a runaway command. See `cluster.documents.runaways.Runaway`."""
 
     limit: str
     where: str
@@ -188,11 +203,13 @@ class Abort(Struct, array_like=True, frozen=True):
 
 
 class Isolation(Struct, array_like=True, frozen=True):
-    """The decision that a command is answered with `Poisoned` instead of running, and that its document is frozen.
+    """A logged decision that a command fails with `Poisoned` instead of running, and that its document is frozen.
 
-    index, offset: the command. space, key: its document. before: the document's position before the command's entry.
-    epoch: the document's new epoch, if a replica may have applied the command; 0 if none has.
-    abort: if set, the leader has decided this by itself, and the command is answered with `BudgetExceeded` instead.
+    index, offset: the command's location in the log.
+    space, key: the command's document.
+    before: the document's position before the command's entry.
+    epoch: the document's new epoch if a replica may have applied the command, and 0 otherwise.
+    abort: set if the leader aborted the command automatically. The command then fails with `BudgetExceeded` instead.
     """
 
     index: LogIndex
@@ -206,23 +223,27 @@ class Isolation(Struct, array_like=True, frozen=True):
 
 
 class IsolatingEntry(Entry, array_like=True, frozen=True):
-    """An entry with isolations (`cluster.shard.isolations`). A leader logs it without commands, behind the isolated command.
-    In the archive, the entry of that command carries the isolation too.
+    """A log entry that isolates commands (`cluster.shard.isolations`).
+
+    A leader logs it after the isolated command, without commands of its own. In the archive, the isolated command's entry
+    carries the isolation too.
     """
 
     isolations: tuple[Isolation, ...] = ()
 
 
 class _EntryTime(Struct, array_like=True, frozen=True):
-    """The beginning of an Entry; the rest is skipped, not read."""
+    """The leading fields of an `Entry`, for reading its timestamp without decoding its commands."""
 
     semantics: int
     now_ms: int
 
 
 class SplitEntry(Struct, array_like=True, frozen=True):
-    """An entry that splits the shard. It has no commands. end: where the shard's interval ends before the split. configuration:
-    the voters at this entry, who are also the first members of the new shard.
+    """A log entry that splits the shard. It contains no commands.
+
+    end: the end of the shard's hash range before the split.
+    configuration: the voters at this entry, which become the initial members of the child shard.
     """
 
     semantics: int
@@ -232,11 +253,13 @@ class SplitEntry(Struct, array_like=True, frozen=True):
 
 
 class HistoryRow(Struct, array_like=True, frozen=True):
-    """The commands of one document from one entry, as history keeps them: enough to run them again without the log.
+    """One row of a document's history: its commands from one log entry, with enough data to replay them without the log.
 
-    offsets: place of each command in its entry; its seed is derived from it. codes, answers: how each ended. writes: CRC-32 of
-        the tracked writes of each. before, after: the first CHAIN_MARK_BYTES of the document's chain before and after the row.
-        `command_marks` uses them to find the first command after which two replicas differ.
+    offsets: each command's offset in the entry, from which its seed is derived.
+    codes, answers: each command's result code and response.
+    writes: the CRC-32 of each command's tracked writes.
+    before, after: the first CHAIN_MARK_BYTES of the document's chain before and after the row. `command_marks` uses them to
+    find the first command after which two replicas differ.
     limits: see `Entry`.
     """
 
@@ -254,11 +277,12 @@ class HistoryRow(Struct, array_like=True, frozen=True):
 
 
 class FirstRow(HistoryRow, array_like=True, frozen=True):
-    """The first row of a history (`cluster.shard.persistence.old_history`).
+    """The first row of a document's history, with the checkpoints needed to truncate it
+    (`cluster.shard.persistence.old_history`).
 
-    record: if earlier rows were deleted, the document behind these commands, to run the later ones from. Empty if there are no
-        later ones, because that record is stored anyway. None if nothing was deleted.
-    later: the document behind a later row, which will be the first one some day; empty until that is chosen.
+    record: the checkpoint after this row's commands, from which the later rows are replayed. It is None if no earlier rows were
+    deleted, and empty if there are no later rows, because the stored checkpoint then serves.
+    later: the checkpoint after a later row that will eventually become the first. Empty until that row is chosen.
     """
 
     record: bytes | None = None
@@ -266,20 +290,20 @@ class FirstRow(HistoryRow, array_like=True, frozen=True):
 
 
 class _RowPlace(Struct, array_like=True, frozen=True):
-    """The beginning of a HistoryRow; the rest is skipped, not read."""
+    """The leading fields of a `HistoryRow`, for reading its log index and timestamp without decoding its commands."""
 
     log_index: int
     now_ms: int
 
 
 SPLIT_MARK = 0
-"""The first byte of an encoded SplitEntry. An entry with commands begins with the first byte of an array."""
+"""The first byte of an encoded `SplitEntry`. An entry with commands starts with a MessagePack array header instead."""
 
 ISOLATING_MARK = 0x90 | len(IsolatingEntry.__struct_fields__)
-"""The first byte of an encoded IsolatingEntry: an array with so many members."""
+"""The first byte of an encoded `IsolatingEntry`, which gives the array's length."""
 
 _FIRST_ROW_MARK = 0x90 | len(FirstRow.__struct_fields__)
-"""The first byte of an encoded FirstRow: an array with so many members."""
+"""The first byte of an encoded `FirstRow`, which gives the array's length."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decode_entry = of_msgpack(Entry, StorageDamaged, "a committed entry does not decode")
@@ -289,34 +313,34 @@ _decode_split = of_msgpack(SplitEntry, StorageDamaged, "a committed division doe
 _decode_place = of_msgpack(_RowPlace, StorageDamaged, "a history row does not decode")
 decode_row = of_msgpack(HistoryRow, StorageDamaged, "a history row does not decode")
 decode_first_row = of_msgpack(FirstRow, StorageDamaged, "a history row does not decode")
-"""For the first history row of a document, with what it may have more than others."""
+"""Decodes a document's first history row, including the fields that other rows do not have."""
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """Encode an entry. The result is never empty: Raft's own entries are."""
+    """Encode an entry. The result is never empty, which distinguishes it from Raft's own entries."""
     return _encoder.encode(entry)
 
 
 def decode_entry(payload: bytes) -> Entry:
-    """Decode a committed payload. Raises StorageDamaged if it is not what a leader encoded."""
+    """Decode a committed entry. Raises StorageDamaged if it is malformed."""
     entry = _decode_isolating(payload) if payload and payload[0] == ISOLATING_MARK else _decode_entry(payload)
     _check_semantics(entry.semantics)
     return entry
 
 
 def isolations_in(payload: bytes) -> tuple[Isolation, ...]:
-    """The isolations in an entry that is not empty. Raises StorageDamaged."""
+    """Return the isolations in a non-empty entry. Raises StorageDamaged."""
     return _decode_isolating(payload).isolations if payload[0] == ISOLATING_MARK else ()
 
 
 def with_isolations(payload: bytes, *added: Isolation) -> bytes:
-    """An entry of commands that also carries these isolations. Raises StorageDamaged."""
+    """Re-encode an entry of commands with these isolations added. Raises StorageDamaged."""
     entry = _decode_isolating(payload)
     return encode_entry(msgspec.structs.replace(entry, isolations=tuple(dict.fromkeys((*entry.isolations, *added)))))
 
 
 def entry_time_ms(payload: bytes) -> int:
-    """The time of a committed entry, without decoding its commands. Raises StorageDamaged."""
+    """Return the timestamp of a committed entry without decoding its commands. Raises StorageDamaged."""
     return _decode_time(payload).now_ms
 
 
@@ -343,29 +367,30 @@ def encode_row(row: HistoryRow) -> bytes:
 
 
 def row_index(body: bytes) -> LogIndex:
-    """The entry that a history row comes from, without decoding the whole row. Raises StorageDamaged."""
+    """Return the log index of a history row without decoding the whole row. Raises StorageDamaged."""
     return LogIndex(_decode_place(body).log_index)
 
 
 def row_time_ms(body: bytes) -> int:
-    """When the commands of a history row ran, without decoding them. Raises StorageDamaged."""
+    """Return the timestamp of a history row without decoding its commands. Raises StorageDamaged."""
     return _decode_place(body).now_ms
 
 
 def is_cut(body: bytes) -> bool:
-    """Whether a history row is the first one because older ones were deleted. The usual row is told by its number of fields."""
+    """Whether a history row is the first because older rows were deleted. Ordinary rows are recognized without decoding."""
     return body[0] == _FIRST_ROW_MARK and decode_first_row(body).record is not None
 
 
 def plain_row(body: bytes) -> bytes:
-    """A history row without what only the first one has. Raises StorageDamaged."""
+    """Return a history row without the fields that only a first row has. Raises StorageDamaged."""
     return encode_row(decode_row(body)) if body[0] == _FIRST_ROW_MARK else body
 
 
 def command_marks(row: HistoryRow) -> list[bytes]:
-    """One mark per command, to compare the rows that two replicas have of the same entry. The first different marks are those
-    of the first command before which the documents differed, or whose input, outcome or writes differ. The last mark is the
-    start of the chain, so it differs whenever the chains differ.
+    """Return one fingerprint per command, for comparing two replicas' rows of the same entry.
+
+    The first fingerprints that differ belong to the first command whose starting state, input, outcome or writes differ. The
+    last fingerprint is a prefix of the chain, so it differs whenever the chains do.
     """
     mark = _encoder.encode((row.before, row.log_index, row.now_ms, row.seed))
     marks = []
@@ -377,14 +402,15 @@ def command_marks(row: HistoryRow) -> list[bytes]:
 
 
 def command_seed(entry_seed: bytes, offset: int) -> bytes:
-    """The seed of one command: the entry's seed, with the command's offset XORed into its last four bytes. It is enough that
-    seeds differ, because they are only used as keys of BLAKE2b.
+    """Return one command's seed: the entry's seed with the command's offset XORed into its last four bytes.
+
+    The seeds only need to be distinct, because they are used only as BLAKE2b keys.
     """
     common, last = entry_seed[:-SEED_OWN_BYTES], int.from_bytes(entry_seed[-SEED_OWN_BYTES:], "big")
     return common + (last ^ offset).to_bytes(SEED_OWN_BYTES, "big")
 
 
 def command_seeds(entry: Entry) -> list[bytes]:
-    """The seeds of all commands of an entry, in order."""
+    """Return the seeds of all commands of an entry, in order."""
     common, last = entry.seed[:-SEED_OWN_BYTES], int.from_bytes(entry.seed[-SEED_OWN_BYTES:], "big")
     return [common + (last ^ offset).to_bytes(SEED_OWN_BYTES, "big") for offset in range(len(entry.commands))]

@@ -1,7 +1,8 @@
-"""What spaces, and the principals in them, have cost a node's loop lately. All its shards share the loop, and these accounts.
+"""Tracks how much of a node's event loop each space and principal has recently used. All shards share these accounts.
 
-Use decays: it halves every `HALF_LIFE_MS`. So each account keeps one time, `level_ms`: when its use will have decayed to one
-millisecond. That time orders accounts by their present use, and stays as it is while they do nothing.
+Usage decays exponentially, with a half-life of `HALF_LIFE_MS`. Each account therefore stores a single timestamp, `level_ms`, at
+which its usage will have decayed to one millisecond. This timestamp orders accounts by their current usage, and needs no
+updates while they are idle.
 """
 
 from __future__ import annotations
@@ -17,34 +18,39 @@ from cluster.shard.model.usage import MESSAGE_STEPS
 
 HALF_LIFE_MS: Final = 2_000.0
 UNKNOWN_MS: Final = 10.0
-"""A command is taken to cost this before anything like it has run. So the first entry has few of them: if they take very long,
-it holds up everybody."""
+"""The assumed cost of a command before a similar one has run.
+
+It keeps the first entry small, because an entry full of slow commands would delay all clients.
+"""
 LEAST_MS: Final = 0.001
-"""A command costs more, also if the clock shows nothing."""
+"""The minimum cost of a command, even if the clock did not advance."""
 NEWEST: Final = 0.5
-"""How much the newest entry counts in what a command costs."""
+"""The weight of the latest entry in the moving average of a command's cost."""
 DEAR_MS: Final = 40.0
-"""A command that takes so long holds up everybody: each message passes several nodes, and may meet one at each."""
+"""The threshold for an expensive command. It delays all clients: a message passes several nodes, and may wait at each."""
 DEAR_SHARE: Final = 1 / 3
-"""While others use the node, such commands get so much of its time. So mostly a message meets none."""
+"""The share of a node's time that expensive commands get while other clients are active, so most messages wait for none."""
 DEAR_LEVEL_MS: Final = HALF_LIFE_MS * math.log2(DEAR_SHARE * HALF_LIFE_MS / math.log(2))
-"""The level of an account that always gets this share, from the present time on."""
+"""The level, relative to now, of an account that continuously uses `DEAR_SHARE`."""
 KNOWN_MIN: Final = 1_024
-"""Fewer accounts are kept without looking whether they still do something."""
+"""The number of accounts below which idle ones are not pruned."""
 
 Costs = Mapping[tuple[str, str], tuple[int, int]]
-"""By space and principal: how many commands ran, and their steps."""
+"""The number of executed commands and their total steps, by space and principal."""
 
 _principal, _steps = attrgetter("principal"), attrgetter("steps")
 
 
 def raised(level_ms: float, now_ms: float, by_ms: float) -> float:
-    """The level of an account that has used `by_ms` more."""
+    """Return an account's level after it has used another `by_ms`."""
     return now_ms + HALF_LIFE_MS * math.log2(2.0 ** ((level_ms - now_ms) / HALF_LIFE_MS) + by_ms)
 
 
 class Account:
-    """One principal in one space. each_ms: what one of its commands costs; 0 before the first."""
+    """The exponentially decaying CPU usage of one principal in one space.
+
+    each_ms: the average cost of one of its commands, or 0 before the first.
+    """
 
     __slots__ = ("each_ms", "level_ms")
 
@@ -53,13 +59,16 @@ class Account:
         self.level_ms = -math.inf
 
     def charge(self, now_ms: float, took_ms: float) -> None:
-        """It has used so much time."""
+        """Add `took_ms` to the account's usage."""
         if took_ms > 0:
             self.level_ms = raised(self.level_ms, now_ms, took_ms)
 
 
 class SpaceAccount(Account):
-    """One space. each_ms: what the first command of a new principal costs, which is all that is known of the next one."""
+    """The exponentially decaying CPU usage of one space, with the accounts of its principals.
+
+    each_ms: the average cost of a new principal's first command, which is the estimate for the next new principal.
+    """
 
     __slots__ = ("_tidy_at", "principals")
 
@@ -69,7 +78,7 @@ class SpaceAccount(Account):
         self._tidy_at = KNOWN_MIN
 
     def principal(self, name: str, now_ms: float) -> Account:
-        """The account of a principal."""
+        """Return a principal's account, creating it if necessary."""
         account = self.principals.get(name)
         if account is None:
             if len(self.principals) >= self._tidy_at:
@@ -80,10 +89,11 @@ class SpaceAccount(Account):
 
 
 class FairShareAccounting:
-    """All accounts of a node.
+    """A node's accounts of recent CPU usage per space and principal, on which fair scheduling is based.
 
-    clock: monotonic milliseconds. began_ms: when the entry began that is being applied. ran: what ran in it, document by
-    document, if its leader is here.
+    clock: monotonic milliseconds.
+    began_ms: when apply started on the current entry.
+    ran: the commands that the current entry executed, grouped by document. Set only if this node is its leader.
     """
 
     __slots__ = ("_dear", "_quick_ms", "_spaces", "_tidy_at", "began_ms", "clock", "ran")
@@ -93,14 +103,14 @@ class FairShareAccounting:
         self.began_ms = 0.0
         self.ran: list[tuple[LiveDocument, Ran]] = NO_ITEMS
         self._dear = Account()
-        """The commands of all shards that took `DEAR_MS`."""
+        """The usage of expensive commands (`DEAR_MS` or more) in all shards."""
         self._quick_ms = -math.inf
-        """When others ran last."""
+        """When an inexpensive command last ran."""
         self._spaces: dict[str, SpaceAccount] = {}
         self._tidy_at = KNOWN_MIN
 
     def worked(self, now_ms: float, took_ms: float, commands: int) -> None:
-        """A shard has run so many commands, whoever leads it."""
+        """Record that a replica, leader or follower, has run this many commands in `took_ms`."""
         if commands and took_ms >= DEAR_MS * commands:
             self._dear.charge(now_ms, took_ms)
         elif commands:
@@ -108,11 +118,11 @@ class FairShareAccounting:
 
     @property
     def rests_until_ms(self) -> float:
-        """When the next command may run that takes `DEAR_MS`: when these are within their share, or others have left."""
+        """When the next expensive command may run: once such commands are within their share, or all other clients are idle."""
         return min(self._dear.level_ms - DEAR_LEVEL_MS, self._quick_ms + HALF_LIFE_MS)
 
     def space(self, name: str, now_ms: float) -> SpaceAccount:
-        """The account of a space."""
+        """Return a space's account, creating it if necessary."""
         account = self._spaces.get(name)
         if account is None:
             if len(self._spaces) >= self._tidy_at:
@@ -122,7 +132,7 @@ class FairShareAccounting:
         return account
 
     def charge(self, now_ms: float, took_ms: float, costs: Costs) -> None:
-        """An entry took so long. Those who had commands in it share the time by their steps."""
+        """Divide the time that an entry took among the senders of its commands, in proportion to their steps."""
         total = sum(steps + MESSAGE_STEPS * commands for commands, steps in costs.values())
         took_ms = max(took_ms, LEAST_MS * total / MESSAGE_STEPS)
         for (space_name, principal), (commands, steps) in costs.items():
@@ -136,11 +146,11 @@ class FairShareAccounting:
             space.charge(now_ms, cost_ms)
 
     def costs(self) -> Costs:
-        """Of the entry that was just applied."""
+        """Return the commands and steps per sender in the entry that was just applied."""
         costs: dict[tuple[str, str], tuple[int, int]] = {}
         for live, ran in self.ran:
             principals, steps, each = list(map(_principal, ran.commands)), list(map(_steps, ran.outcomes)), 1
-            if principals.count(principals[0]) == len(principals):  # as in the batches of a session
+            if principals.count(principals[0]) == len(principals):  # the common case of one session's batch
                 principals, steps, each = principals[:1], [sum(steps)], len(principals)
             for principal, used in zip(principals, steps, strict=True):
                 commands, before = costs.get((live.id.space, principal), (0, 0))

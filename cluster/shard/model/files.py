@@ -1,12 +1,14 @@
-"""What a node knows of large files. Its replicas and the files part of its pump share it.
+"""A node's state for large files, which its replicas share with the file task of its node core.
 
-What no node has may be in the archive. Then it is `away`, and the archiver brings it (`cluster.core.archiving.lost_files`).
+A file that no node has may be in the archive. It is then listed in `away`, and the archiver downloads it
+(`cluster.core.archiving.lost_files`).
 
-A file belongs to whoever names it. Until a document does, a `Hold` promises that its bytes stay. A leader logs the name of a
-file only when a majority of the shard's voters has given that promise, and so has the bytes on its disks.
+A file is retained while a document references it. Before that, a `Hold` promises to retain it. A leader logs a reference to a
+file only after a majority of the shard's voters has given that promise, and therefore has the file on disk.
 
-Invariants: a node is among the `holders` of an upload only if it has said so after a sync, and its connection did not break
-since. A promise is in `holds` from the moment at which it is in a batch, so nothing is erased between the two.
+Invariants: a node is among the `holders` of an upload only if it confirmed the upload after an fsync and its connection has not
+broken since. A promise is in `holds` from the moment that it is added to a batch, so the file cannot be deleted before the
+batch is written.
 """
 
 from __future__ import annotations
@@ -26,40 +28,56 @@ from cluster.storage.engine import Batch, Engine
 from cluster.storage.files import FileStore, StoredFile
 
 HOLD_MS: Final = 3_600_000
-"""How long the name of an upload is good, if the configuration does not say otherwise."""
+"""The default time for which a document can reference an upload."""
 SOUGHT_MAX: Final = 1_024
-"""Uploads that leaders here ask their voters about. A client may name any number that exist nowhere."""
+"""The maximum number of uploads that this node's leaders query voters about. Clients can present any number of bogus tokens."""
 
 Name = tuple[str, str]
 Upload = tuple[Name, str]
-"""A document, and the secret of an upload for it."""
+"""A document and the secret token of an upload for it."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Hold).decode
 
 
 class Files:
-    """holds: the promises of this node, by upload. holders: which nodes have promised the same. unnamed: bytes that a
-    principal has uploaded and no document has named yet.
+    """One node's bookkeeping for large files: which it has promised to retain, which it is missing, and which it may delete.
 
-    wanted: uploads of which a leader here must know whether a majority holds them, each with its shard. unknown: nodes that
-    do not have such an upload. lacking: files that this node should have and has not, with their sizes. doubtful: files
-    that may not be needed any more. gone: files that no node had when this one asked. unread: shards whose documents may name
-    files that are lacking. judged: the file of which it is being found out whether anything names it; empty once something
-    does. replica_left: whether a replica left this node, and perhaps with it what named some files. no_room: why the disk takes
-    no files now; empty if it does.
+    generation: the node's boot generation.
+    hold_ms: how long a document can take to reference an upload.
+    no_room: why the disk accepts no files now, or empty if it has space.
 
-    has_archive: whether this node has one. away: what would be lacking, and no node has, while the archive may have it. read:
-    those of them for which somebody waits. not_archived: what the archive did not have. named_now: files that have got names
-    since the archiver looked last. settled: those that have come since then, or are not needed any more.
+    Uploads:
 
-    left_over: files that nothing named while replicas kept leaving, each with the time at which that was first seen.
+    holds: this node's promises, by upload.
+    holders: the nodes that have confirmed each upload.
+    unnamed: the bytes that each principal has uploaded and that no document references yet.
+    wanted: the uploads for which a local leader needs to know whether a majority stores them.
+    unknown: the nodes that do not have each wanted upload.
 
-    damaged: files that a reader could not read, and that are still to be erased. size_lost: whether a file was erased whose
-    size only the documents that name it can tell.
+    Missing files:
 
-    lacked_by: of a file that is lacking, this node and those that said in the last round of questions that they lack it.
+    lacking: the files that this node should have but does not, with their sizes.
+    lacked_by: for each missing file, this node and the nodes that reported it missing in the last round of requests.
+    gone: the files that no node had when this node asked.
+    unread: the shards whose documents must still be scanned for missing files.
+    damaged: the files that a reader found to be corrupt, and that have yet to be deleted.
+    size_lost: whether a file was deleted whose size is known only to the documents that reference it.
 
-    generation: the number of this boot. hold_ms: how long the name of an upload is good.
+    Garbage collection:
+
+    doubtful: the files that may no longer be referenced.
+    judged: the file whose references are being checked. It is cleared as soon as a reference is found.
+    replica_left: whether a replica has left this node, possibly taking the last references to some files with it.
+    left_over: the files that were unreferenced while replicas kept leaving, each with the time when that was first seen.
+
+    Archive:
+
+    has_archive: whether this node has an archive.
+    away: the missing files that no node has, but that the archive may have.
+    read: the files in `away` that a reader is waiting for.
+    not_archived: the missing files that the archive did not have.
+    named_now: the files that have been referenced since the archiver last checked.
+    settled: the files that have arrived, or are no longer needed, since the archiver last checked.
     """
 
     def __init__(self, engine: Engine, generation: int = 0, hold_ms: int = HOLD_MS) -> None:
@@ -69,12 +87,12 @@ class Files:
         self.store = FileStore(engine)
         self.holds: dict[str, Hold] = {}
         self._of: dict[Name, dict[str, Hold]] = {}
-        """The same by document."""
+        """The promises in `holds`, by document."""
         self.held: Counter[str] = Counter()
-        """How many promises there are for the file of a hash."""
+        """The number of promises for each file hash."""
         self.unnamed: Counter[str] = Counter()
         self._named: set[str] = set()
-        """Uploads that a document names, so that they do not count as unnamed."""
+        """The uploads that a document references, which do not count toward `unnamed`."""
         self.holders: dict[str, set[NodeId]] = {}
         self.wanted: dict[Upload, None] = {}
         self.unknown: dict[Upload, set[NodeId]] = {}
@@ -84,7 +102,7 @@ class Files:
         self.gone: set[str] = set()
         self.lacked_by: dict[str, set[NodeId]] = {}
         self.unread: dict[ShardId, bytes | None] = {}
-        """Each with the last name that was read; None to begin with the first, as after a snapshot."""
+        """The last name scanned in each shard, or None to start from the beginning, as after a snapshot."""
         self.away: dict[str, int] = {}
         self.not_archived: set[str] = set()
         self.read: dict[str, None] = {}
@@ -97,18 +115,20 @@ class Files:
         self.damaged: dict[str, None] = {}
         self.size_lost = False
         self.has_news = True
-        """Whether the part of the pump must look at this."""
+        """Whether the node core's file task must examine this state."""
         self.no_room = ""
         for body in self.store.notes():
             self._add(_decode(body))
 
     def new_receipt(self) -> bytes:
-        """A number under which no parts were ever stored here."""
+        """Return a storage ID under which this node has never stored chunks."""
         self._receipts += 1
         return b"%b%b" % (self._generation.to_bytes(8, "big"), self._receipts.to_bytes(8, "big"))
 
     def has(self, hash: str) -> bool:
-        """Whether all of a file is here. If its note is damaged, nobody finds its parts."""
+        """Whether this node has the complete file. A file with corrupt metadata counts as missing, because its chunks cannot be
+        found.
+        """
         try:
             return self.store.find(hash) is not None
         except StorageDamaged:
@@ -117,28 +137,28 @@ class Files:
     # -- promises ----------------------------------------------------------------------------------------------------
 
     def find(self, name: Name, upload: str) -> Hold | None:
-        """What this node has promised about an upload for this document."""
+        """Return this node's promise for an upload to this document, if any."""
         hold = self.holds.get(upload)
         return hold if hold is not None and (hold.space, hold.key) == name else None
 
     def promised(self, name: Name) -> dict[str, int]:
-        """The files that are promised for a document, and their sizes."""
+        """Return the files that this node has promised to retain for a document, with their sizes."""
         return {hold.hash: hold.size for hold in self._of.get(name, NO_ENTRIES).values()}
 
     def unnamed_in(self, name: Name, who: str) -> int:
-        """How many bytes a principal has uploaded for a document that it has not named."""
+        """Return the size of a principal's uploads for a document that the document does not reference yet."""
         holds = self._of.get(name, NO_ENTRIES).values()
         return sum({hold.hash: hold.size for hold in holds if hold.who == who and hold.upload not in self._named}.values())
 
     def keep(self, hold: Hold, batch: Batch) -> None:
-        """Promise to keep the bytes of an upload."""
+        """Promise to retain an uploaded file."""
         if hold.upload not in self.holds:
             self.has_news = True
             self.store.put_note(batch, hold.upload.encode(), _encode(hold))
             self._add(hold)
 
     def promise(self, hold: Hold) -> None:
-        """The same with the next turn of this node's part for files, which also fetches the bytes."""
+        """Queue a promise for the next turn of the file task, which also fetches the file."""
         self.has_news = True
         self.promised_soon[hold.upload] = hold
 
@@ -148,14 +168,16 @@ class Files:
         self.unnamed[hold.who] += hold.size
 
     def renew(self, hold: Hold, batch: Batch) -> None:
-        """Promise it anew, for longer."""
+        """Replace the promise for an upload with one that lasts longer."""
         before = self.holds.get(hold.upload)
         if before is not None:
             self.release(before, batch)
         self.keep(hold, batch)
 
     def release(self, hold: Hold, batch: Batch, *, doubted: bool = True) -> None:
-        """The promise is over: the document had time to name the file. doubted: whether the file may go soon for that."""
+        """End a promise, because the document has had time to reference the file. `doubted` marks the file for garbage
+        collection.
+        """
         name = (hold.space, hold.key)
         self.store.put_note(batch, hold.upload.encode(), None)
         del self.holds[hold.upload], self._of[name][hold.upload]
@@ -177,10 +199,10 @@ class Files:
         if not self.unnamed[hold.who]:
             del self.unnamed[hold.who]
 
-    # -- names -------------------------------------------------------------------------------------------------------
+    # -- references --------------------------------------------------------------------------------------------------
 
     def named(self, name: Name, files: Mapping[str, int]) -> None:
-        """A document of this node names these files now."""
+        """Record that a document on this node now references these files."""
         self._note_named(self._of.get(name, NO_ENTRIES).values(), files)
         for hash, size in files.items():
             self.need(hash, size)
@@ -188,7 +210,7 @@ class Files:
                 self.named_now[hash, name] = None
 
     def found_named(self, files: Mapping[str, int]) -> None:
-        """Stored records name these files. After a start or a snapshot, no command has said so here."""
+        """Record that stored checkpoints reference these files. After a restart or snapshot, no command has reported them."""
         if any(hash in self.held for hash in files):
             self._note_named(self.holds.values(), files)
 
@@ -199,12 +221,12 @@ class Files:
                 self._count(hold)
 
     def doubt(self, before: Iterable[tuple[str, int]], now: Iterable[tuple[str, int]]) -> None:
-        """The record of a document named these files, and the one that replaces it names those."""
+        """Mark for garbage collection the files that a document's old checkpoint referenced and its new one does not."""
         self.has_news = True
         self.doubtful |= {hash: None for hash, _ in sorted(set(before).difference(now))}
 
     def need(self, hash: str, size: int) -> None:
-        """This node should have a file."""
+        """Record that this node needs a file, and request it if it is missing."""
         if hash == self.judged:
             self.judged = ""
         self.left_over.pop(hash, None)
@@ -213,7 +235,7 @@ class Files:
             self.lacking[hash] = size
 
     def found_damaged(self, hash: str, batch: Batch) -> None:
-        """The bytes of a file cannot be read. They come again from another node."""
+        """Delete a corrupt file, so that it is fetched again from another node."""
         size = self.store.erase(batch, hash)
         self.has_news = True
         if size:
@@ -222,19 +244,19 @@ class Files:
             self.size_lost = True
 
     def note_damaged(self, hash: str) -> None:
-        """The same with the next turn of this node's part for files."""
+        """Queue a corrupt file for deletion in the next turn of the file task."""
         self.has_news = True
         self.damaged[hash] = None
 
     def found_nowhere(self, hash: str, *, certain: bool) -> None:
-        """The nodes that can be asked lack a file that this one lacks. certain: these are all."""
+        """Record that no reachable node has a missing file. `certain` means that all nodes were reachable."""
         if self.has_archive and hash not in self.not_archived:
             self.away[hash] = self.lacking.pop(hash)
         elif certain:
             self.gone.add(hash)
 
     def node_connected(self) -> None:
-        """Another node can be asked. It may have what no node had so far."""
+        """Retry the files in `away`, because a newly connected node may have them."""
         if self.away:
             self.has_news = True
             self.lacking |= self.away
@@ -242,14 +264,16 @@ class Files:
             self.read.clear()
 
     def found_unarchived(self, hash: str) -> None:
-        """The archive does not have it either. Other nodes are asked now and then: one may come back with it."""
+        """Record that the archive does not have a file either. Peers are still queried periodically, because one may return
+        with it.
+        """
         self.has_news = True
         self.not_archived.add(hash)
         self.read.pop(hash, None)
         self.lacking[hash] = self.away.pop(hash)
 
     def complete(self, hash: str, file: StoredFile, batch: Batch) -> None:
-        """All parts of a file are stored, and together they have this hash."""
+        """Record that all chunks of a file are stored and match this hash."""
         try:
             self.store.find(hash)
         except StorageDamaged:
@@ -258,12 +282,12 @@ class Files:
         self.lacks_no_more(hash)
 
     def note_archived(self, hash: str, batch: Batch) -> None:
-        """The archive has this file."""
-        with suppress(StorageDamaged):  # then it comes from another node, which says so, too
+        """Record that this file is in the archive."""
+        with suppress(StorageDamaged):  # the file is then refetched from a peer, which also reports this
             self.store.note_archived(batch, hash)
 
     def lacks_no_more(self, hash: str) -> None:
-        """This node has a file now, or nothing here names it any more."""
+        """Stop tracking a missing file, because it has arrived or is no longer referenced on this node."""
         for files in (self.lacking, self.away, self.read, self.lacked_by, self.left_over):
             files.pop(hash, None)
         self.gone.discard(hash)
@@ -274,15 +298,15 @@ class Files:
     # -- which nodes have them ---------------------------------------------------------------------------------------
 
     def holds_it(self, node: NodeId, upload: str) -> bool:
-        """Whether a node has said that it has the bytes of an upload on its disk."""
+        """Whether a node has confirmed that an upload is on its disk."""
         return node in self.holders.get(upload, NO_ENTRIES)
 
     def heard(self, node: NodeId, upload: str) -> None:
-        """A node has them, and this was synced."""
+        """Record that a node has durably stored an upload."""
         self.holders.setdefault(upload, set()).add(node)
 
     def want(self, upload: Upload) -> bool:
-        """A leader waits until a majority has an upload. Returns whether there is room for the question."""
+        """Record that a leader is waiting for a majority to store an upload. Return False if too many are already pending."""
         if upload not in self.wanted and len(self.wanted) >= SOUGHT_MAX:
             return False
         self.has_news = True
@@ -290,11 +314,11 @@ class Files:
         return True
 
     def forget(self, upload: Upload) -> None:
-        """Nobody waits for this upload any more."""
+        """Stop tracking an upload that no operation is waiting for."""
         self.wanted.pop(upload, None)
         self.unknown.pop(upload, None)
 
     def forget_node(self, node: NodeId) -> None:
-        """The connection to a node broke. It may come back with another disk."""
+        """Forget a node whose connection broke, because it may return with a different disk."""
         for nodes in (*self.holders.values(), *self.unknown.values()):
             nodes.discard(node)

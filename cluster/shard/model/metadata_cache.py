@@ -21,9 +21,10 @@ from cluster.shardmap.map import SYSTEM_SPACE
 
 
 class MetadataCache:
-    """The newest cluster metadata that this node has received.
+    """A node's cached copy of the latest cluster metadata that it has received.
 
-    system_code: the code hash of the system document. usage, compilations: updated whenever balances or deployments change.
+    system_code: the code hash of the system document.
+    usage, compilations: updated whenever balances or deployments change.
     history_ms: the history retention of spaces that do not set their own.
     """
 
@@ -43,16 +44,16 @@ class MetadataCache:
 
     @property
     def semantics(self) -> int:
-        """The rules that new entries of the log follow."""
+        """The log version for new entries."""
         return self.current.semantics
 
     @property
     def codes(self) -> frozenset[bytes]:
-        """All code in the timelines of all spaces."""
+        """The code hashes of all deployments of all spaces."""
         return frozenset(deployment.code_hash for space in self._spaces.values() for deployment in space.walked)
 
     def absorb(self, metadata: ClusterMetadata) -> bool:
-        """Replace the cached metadata if `metadata` is newer. Returns whether it was."""
+        """Replace the cached metadata if `metadata` is newer. Return whether it was."""
         if metadata.version <= self.current.version:
             return False
         self.newly_isolated = [item for item in metadata.isolated if self.isolated(item.shard, item.index, item.offset) is None]
@@ -76,7 +77,7 @@ class MetadataCache:
         return self.absorb(msgspec.msgpack.decode(data, type=ClusterMetadata))
 
     def space(self, name: str) -> Space:
-        """The deployed space. Raises UnknownSpace, which names the others only in a plain cluster: there they are no secret."""
+        """Return a deployed space, or raise UnknownSpace. The error lists the other spaces only in a plain cluster."""
         space = self._spaces.get(name)
         if space is None:
             known = "" if self.current.access.secure else f" (deployed: {', '.join(sorted(self._spaces)) or 'none'})"
@@ -84,24 +85,25 @@ class MetadataCache:
         return space
 
     def code_for(self, space: str, key: str) -> bytes:
-        """The code that a new document gets. Raises UnknownSpace."""
+        """Return the code for a new document. Raises UnknownSpace."""
         if space == SYSTEM_SPACE:
             return self._system_code
         return self.space(space).code_for(key)
 
     def related(self, space: str, other: str) -> bool:
-        """Whether documents of another space may have what those of a space export without `to=`: if the two have an owner in
-        common, or the space has none.
+        """Whether documents of `other` may read the exports of `space` that have no `to=`.
+
+        They may if it is the same space, if the two share an owner, or if `space` has no owners.
         """
         owners = self._owners.get(space)
         return owners is None or space == other or not owners.isdisjoint(self._owners.get(other, ()))
 
     def find_space(self, name: str) -> Space | None:
-        """The deployed space. None if there is none, and for the system's own space."""
+        """Return a deployed space, or None if it does not exist or is the system space."""
         return self._spaces.get(name)
 
     def isolates(self, shard: int, index: int) -> bool:
-        """Whether some command of this entry is isolated."""
+        """Whether any command of this entry is isolated."""
         return (shard, index) in self._isolated
 
     def isolated(self, shard: int, index: int, offset: int) -> Isolated | None:

@@ -1,4 +1,4 @@
-"""A document that lags behind its shard's apply, because one of its commands was interrupted (`cluster.shard.parking`)."""
+"""The state of a document that lags behind its shard because one of its commands was interrupted (`cluster.shard.parking`)."""
 
 from __future__ import annotations
 
@@ -15,25 +15,27 @@ if TYPE_CHECKING:
 
 
 class CommandPlace(NamedTuple):
-    """A command in a shard's log."""
+    """The location of a command in a shard's log: the entry's index and the command's offset in it."""
 
     entry: LogIndex
     offset: int
 
 
 class DocumentParked(CodeMissing):
-    """A parked document cannot be used now. Like missing code, that passes; clients see UNAVAILABLE."""
+    """The error for using a parked document. It is transient, like missing code, and clients see it as UNAVAILABLE."""
 
     reason = Unavailable.reason
 
 
 @dataclass(slots=True, eq=False)
 class Parked:
-    """One parked document on one replica.
+    """One replica's state for a parked document, which lags behind its shard because one of its commands was interrupted.
 
-    command, cause: the command that was interrupted here or on another replica, and why. next_index: the first entry that the
-    document lacks. waits: whether it must stop before the command until the log has decided about it.
-    retried: whether this replica was allowed to run the command a second time. live, applier: with which it catches up.
+    command, cause: the command that was interrupted on this or another replica, and the reason.
+    next_index: the first entry that has not been applied to the document.
+    waits: whether the document must stop before the command until the command's fate is decided.
+    retried: whether this replica has been allowed to run the command a second time.
+    live, applier: the document and the applier that it catches up with.
     """
 
     id: DocumentId
@@ -47,7 +49,7 @@ class Parked:
 
     @property
     def repeats(self) -> bool:
-        """Whether the next entry is one that the document had applied before it was parked."""
+        """Whether the document had already applied the next entry before it was parked."""
         return self.next_index < self.command.entry
 
     @property

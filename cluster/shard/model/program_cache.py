@@ -14,11 +14,11 @@ from cluster.storage.bundles import note_named
 from cluster.storage.engine import Batch
 
 PROGRAMS_MAX = 256
-"""Compiled programs in memory. The least recently used is dropped, and compiled again when it is needed."""
+"""The number of compiled programs to keep in memory. The least recently used is evicted, and recompiled on demand."""
 
 
 class Bundles(Protocol):
-    """Where code comes from, by its hash."""
+    """A store of code bundles, addressed by content hash."""
 
     def get(self, code_hash: bytes) -> bytes | None: ...
 
@@ -26,7 +26,8 @@ class Bundles(Protocol):
 class ProgramCache:
     """An LRU cache that compiles bundles on demand, and records which bundles the node must fetch from its peers.
 
-    builtin: programs that have no bundle and are never evicted. named: the stored value of `self.named`.
+    builtin: programs that have no bundle and are never evicted.
+    named: the stored value of `self.named`.
     """
 
     def __init__(self, bundles: Bundles, loader: Loader, builtin: dict[bytes, Program], named: Iterable[bytes] = ()) -> None:
@@ -54,8 +55,10 @@ class ProgramCache:
             note_named(batch, code_hash)
 
     def get(self, code_hash: bytes) -> Program:
-        """Compiled code. Raises CodeMissing if the bundle is not on this node or is damaged, and notes that it must be
-        fetched, or if the loader cannot compile it yet. Raises ApplyHalted if this release cannot run the code.
+        """Return the compiled program for a code hash.
+
+        Raises CodeMissing if the loader cannot compile it yet, or if the bundle is missing or corrupt, in which case it is
+        marked for fetching. Raises ApplyHalted if this release cannot run the code.
         """
         program = self._builtin.get(code_hash)
         if program is not None:
@@ -66,7 +69,7 @@ class ProgramCache:
             return program
         try:
             bundle = self._bundles.get(code_hash)
-        except StorageDamaged:  # it is no part of a replica, and no snapshot brings it
+        except StorageDamaged:  # bundles are not part of a replica, so a snapshot would not repair it
             bundle = None
         if bundle is None:
             self.missing.add(code_hash)
@@ -75,13 +78,13 @@ class ProgramCache:
             with unguarded():
                 program = self._loader.load(bundle)
         except InvalidBundle as error:
-            # An earlier release accepted it when it was deployed. So this is no fault of the client.
+            # An earlier release accepted the deployment, so the client is not at fault.
             raise ApplyHalted(f"this release cannot run the bundle {code_hash.hex()[:12]}: {error.message}") from error
         self._programs[code_hash] = program
         self.missing.discard(code_hash)
         return program
 
     def drop_unused(self) -> None:
-        """Forget programs if there are too many. Only between two turns: what an entry needs must stay until it is applied."""
+        """Evict excess programs. Call this only between turns, because an entry's programs must stay until it is applied."""
         while len(self._programs) > PROGRAMS_MAX:
             self._programs.popitem(last=False)

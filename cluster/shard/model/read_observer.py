@@ -9,7 +9,10 @@ from cluster.shard.model.document import LiveDocument
 
 
 class ReadObserver(Protocol):
-    """The receiver of a shard's read failures. It is an object because a bound method would cost each idle shard 64 bytes."""
+    """The receiver of failures that document code raises during a shard's reads.
+
+    It is an object because a bound method would cost each idle shard 64 bytes.
+    """
 
     def report_read_failures(self, live: LiveDocument, who: Principal | None) -> None:
         """Report what failed while the document was read for `who`, or while its exports were computed if `who` is None."""
@@ -17,7 +20,7 @@ class ReadObserver(Protocol):
 
 
 class _NoObserver:
-    """An observer that ignores failures."""
+    """A read observer that ignores all failures."""
 
     def report_read_failures(self, live: LiveDocument, who: Principal | None) -> None:
         pass

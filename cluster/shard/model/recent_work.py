@@ -1,9 +1,9 @@
-"""What took the time of this node in the last seconds: by document, space, principal and handler, for `moot status`.
+"""A profile of a node's recent work by document, space, principal and handler, for `moot status`.
 
-Whoever works on a document reads the clock before and after, once for each document of a log entry, for each read, and for each
-view that viewers share. Nothing runs beside that. What a node does for itself has no name here, and is only part of `busy`.
+Callers read the clock before and after they work on a document: once per document in a log entry, per read and per shared view.
+There is no background sampler. The node's own work is not attributed, and counts only toward `busy`.
 
-Invariant: this is never part of a decision, so nodes may differ in it, and simulations do without.
+Invariant: no decision depends on this data, so it may differ between nodes, and simulations run without it.
 """
 
 from __future__ import annotations
@@ -22,24 +22,27 @@ from cluster.shard.model.usage import MESSAGE_STEPS
 
 SLICE_S: Final = 5.0
 SLICES: Final = 6
-"""So what is told is 25 to 30 seconds old at most, and what is over is forgotten by itself."""
+"""The number of time buckets. Reports therefore cover the last 25 to 30 seconds, and older work expires automatically."""
 NAMES_MAX: Final = 200
-"""Documents with their principals that a slice keeps apart for sure, those that took longest."""
+"""The number of most expensive (document, principal) pairs that a bucket is guaranteed to track individually."""
 DIVIDED_S: Final = 0.001
-"""A shorter batch counts for the sender and the handler of its first message. So quick messages cost nothing each."""
+"""A batch that is shorter than this is attributed to its first message's sender and handler, to avoid per-message overhead."""
 LONG_S: Final = 0.1
 COMPUTED_MIN: Final = 0.05
-"""On a machine that is shared by many, a process still gets this part of a core."""
+"""The minimum fraction of a core that a running process is assumed to get, even on a heavily shared machine."""
 
 T = TypeVar("T")
 Part = tuple[Name, str, bool]
-"""A document, for whom the node worked on it, and whether that was a read."""
+"""A document, the principal for whom the node worked on it, and whether the work was a read."""
 Handler = tuple[str, str]
 """A space and a channel."""
 
 
 class Slices(Generic[T]):
-    """What was noted lately, in slices of SLICE_S. make: makes an empty one."""
+    """A sliding window of recent measurements, in buckets of `SLICE_S` seconds.
+
+    make: creates an empty bucket.
+    """
 
     __slots__ = ("_began_s", "_make", "_slices")
 
@@ -49,19 +52,21 @@ class Slices(Generic[T]):
         self._began_s = float("-inf")
 
     def now(self, now_s: float) -> T:
-        """The slice of the present."""
+        """Return the current bucket."""
         if now_s - self._began_s >= SLICE_S:
             self._began_s = now_s
             self._slices.append((now_s, self._make()))
         return self._slices[-1][1]
 
     def recent(self, now_s: float) -> tuple[float, list[T]]:
-        """Since when there are slices, and all that are young enough."""
+        """Return the start of the window and the buckets that have not expired."""
         young = [(began_s, each) for began_s, each in self._slices if now_s - began_s < SLICES * SLICE_S]
         return min([began_s for began_s, _ in young], default=now_s), [each for _, each in young]
 
 
 class _Slice:
+    """One time bucket of a node's work profile."""
+
     __slots__ = ("busy_s", "handlers", "longest", "spent_s")
 
     def __init__(self) -> None:
@@ -78,9 +83,10 @@ class _Slice:
 
 
 class RecentWork:
-    """A record of the work that recently took a node's time.
+    """A sliding-window profile of the documents, principals and handlers that have recently used a node's time.
 
-    clock: elapsed seconds. The default never advances, so nothing is recorded. cpu_clock: the CPU seconds of this thread.
+    clock: elapsed seconds. The default never advances, so nothing is recorded.
+    cpu_clock: the CPU seconds of this thread.
     """
 
     __slots__ = ("_cpu_clock", "_slices", "_turn_cpu_s", "clock")
@@ -97,17 +103,20 @@ class RecentWork:
         self._turn_cpu_s = self._cpu_clock()
 
     def turned(self, took_s: float) -> None:
-        """The node's loop has worked for so long, on whatever it was."""
+        """Record that the node's event loop was busy for `took_s`, on any kind of work."""
         self._slices.now(self.clock()).busy_s += took_s
 
     def read(self, began_s: float, document: Name, principal: str) -> None:
-        """A document was read for somebody."""
+        """Record a read of a document that started at `began_s`."""
         now_s = self.clock()
         if now_s > began_s:
             self._add(self._slices.now(now_s), now_s - began_s, (document, principal, True))
 
     def ran(self, began_s: float, document: Name, commands: Sequence[LogCommand], outcomes: Sequence[Outcome] = ()) -> float:
-        """Commands of a document have run. outcomes: of each; none if the time was not for their handlers. Returns the time."""
+        """Record that a document's commands have run since `began_s`, and return the current time.
+
+        outcomes: one per command, or empty if the time was not spent in their handlers.
+        """
         now_s = self.clock()
         took_s = now_s - began_s
         if took_s <= 0:
@@ -132,19 +141,19 @@ class RecentWork:
         return now_s
 
     def _add(self, now: _Slice, took_s: float, part: Part, once_s: float | None = None) -> None:
-        """once_s: how long the longest piece took, if there were several."""
+        """Attribute time to `part`. `once_s` is the duration of the longest operation, if the time covers several."""
         spent_s = now.spent_s
         spent_s[part] = spent_s.get(part, 0.0) + took_s
         longest_s = took_s if once_s is None else min(once_s, took_s)
         if longest_s >= LONG_S and (computed_s := self._cpu_clock() - self._turn_cpu_s) < COMPUTED_MIN * longest_s:
-            longest_s = computed_s  # the process was stopped meanwhile, which is nobody's work
+            longest_s = computed_s  # the process was suspended, which is not work for any document
         if now.longest is None or longest_s > now.longest[0]:
             now.longest = (longest_s, part)
         if len(spent_s) > 2 * NAMES_MAX:
             now.spent_s = _merged(spent_s)
 
     def summary(self) -> Summary:
-        """What is known of the last seconds."""
+        """Summarize the current window."""
         now_s = self.clock()
         since_s, slices = self._slices.recent(now_s)
         parts: dict[Part, float] = {}
@@ -159,7 +168,7 @@ class RecentWork:
 
 
 def _merged(spent_s: dict[Part, float]) -> dict[Part, float]:
-    """The same with fewer parts. Of the shortest ones only the space and the principal are kept, or only the space."""
+    """Shrink a table by merging its cheapest entries by space and principal, or by space alone."""
     longest_first = sorted(spent_s.items(), key=lambda one: -one[1])
     kept = dict(longest_first[:NAMES_MAX])
     for ((space, _), principal, read), took_s in longest_first[NAMES_MAX:]:
@@ -173,8 +182,13 @@ def _merged(spent_s: dict[Part, float]) -> dict[Part, float]:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """window_s: of how many seconds. busy_s: how long the loop worked in them. parts: on what. longest: the longest piece.
-    handlers: how long each ran, and how often.
+    """A summary of how a node spent its time in a recent window.
+
+    window_s: the length of the window.
+    busy_s: how long the event loop was busy.
+    parts: the time per document and principal.
+    longest: the longest single operation.
+    handlers: the total time and number of calls per handler.
     """
 
     window_s: float
@@ -184,7 +198,7 @@ class Summary:
     handlers: dict[Handler, tuple[float, int]]
 
     def most(self, name: Callable[[Part], T], count: int) -> list[tuple[T, float]]:
-        """The documents, spaces or principals that took longest, with their seconds."""
+        """Return the documents, spaces or principals that took the most time, with their seconds."""
         found: dict[T, float] = {}
         for part, spent_s in self.parts.items():
             found[name(part)] = found.get(name(part), 0.0) + spent_s

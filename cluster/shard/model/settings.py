@@ -1,9 +1,9 @@
-"""Settings of one space. Its owners choose them for all of its documents.
+"""The settings of a space, which its owners choose for all of its documents.
 
-steps_max, state_bytes_max, asks_bytes_max    the leader of a shard puts them into each entry of its log (see `Entry.limits`)
-file_bytes_max, files_bytes_max               the leader of a shard looks at them before it takes a file
-history_days                                  each node looks at them when it deletes old history
-http_origins                                  each gateway looks at them when a page of another site connects
+steps_max, state_bytes_max, asks_bytes_max    the shard's leader puts them into each log entry (see `Entry.limits`)
+file_bytes_max, files_bytes_max               the shard's leader checks them before it accepts an upload
+history_days                                  each node uses it when it deletes old history
+http_origins                                  each gateway checks it for cross-origin requests
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ from cluster.errors import InvalidSetting
 ORIGINS_MAX: Final = 32
 STEPS_MIN: Final = 1_000
 STEPS_MAX: Final = 2_000_000
-"""A handler holds up its node until its budget is used up. `moot bench steps` measures how long (see docs/performance.md)."""
+"""The highest step budget. A handler can block its node until the budget is used up (see `moot bench steps` and
+docs/performance.md).
+"""
 STATE_BYTES_MIN: Final = 1_024
 ASKS_BYTES_MIN: Final = 1_024
 FILE_BYTES: Final = 25 * 1024 * 1024
@@ -39,7 +41,10 @@ _AS_CONFIGURED: Final = "as the nodes are configured"
 
 
 class SpaceSettings(Struct, frozen=True, array_like=True):
-    """What the owners of a space have set. None: as usual. changes: the newest ones, oldest first."""
+    """The settings that the owners of a space have overridden. None means the default.
+
+    changes: the latest changes, oldest first.
+    """
 
     space: str
     steps_max: int | None = None
@@ -52,7 +57,7 @@ class SpaceSettings(Struct, frozen=True, array_like=True):
     files_bytes_max: int | None = None
 
     def encodable(self) -> tuple[Any, ...]:
-        """The members, as every release writes them: `asks_bytes_max` and what follows are left out while they are as usual."""
+        """Return the fields as every release encodes them: trailing defaults from `asks_bytes_max` onward are omitted."""
         members = astuple(self)
         while len(members) > _FIRST_MEMBERS and members[-1] is None:
             members = members[:-1]
@@ -60,7 +65,7 @@ class SpaceSettings(Struct, frozen=True, array_like=True):
 
     @property
     def limits(self) -> Limits | None:
-        """None if they are as usual."""
+        """The space's execution limits, or None if they are all defaults."""
         limits = Limits(self.steps_max or 0, self.state_bytes_max or 0, self.asks_bytes_max or 0)
         return None if limits == Limits() else limits
 
@@ -69,10 +74,12 @@ _FIRST_MEMBERS: Final = SpaceSettings.__struct_fields__.index("asks_bytes_max")
 
 
 class KnownSettings:
-    """The settings of all spaces, as a node looks them up.
+    """A node's index of the settings of all spaces.
 
-    by_space: of each space that has some. limits: of each space that has others than usual. sites: other web sites whose pages
-    may use some spaces, and which. history_ms: how old commands get at least where owners have not said it.
+    by_space: the settings of each space that has any.
+    limits: the limits of each space that overrides the defaults.
+    sites: the spaces that each cross-origin site may use.
+    history_ms: the minimum history retention for spaces that do not set their own.
     """
 
     def __init__(self, history_ms: float) -> None:
@@ -84,7 +91,7 @@ class KnownSettings:
         self._some_cut = False
 
     def decided(self, settings: tuple[SpaceSettings, ...]) -> None:
-        """The cluster has decided these."""
+        """Adopt the settings from new cluster metadata."""
         if settings == tuple(self.by_space.values()):
             return
         self.by_space = {each.space: each for each in settings}
@@ -99,22 +106,27 @@ class KnownSettings:
                 self.sites[site] = self.sites.get(site, frozenset()) | {each.space}
 
     def kept_ms(self, space: str) -> float:
-        """How old the commands of a space get at least; infinite if all are kept."""
+        """Return a space's minimum history retention, which is infinite if all commands are kept."""
         return self._kept_ms.get(space, self.history_ms)
 
     @property
     def kept_ms_max(self) -> float:
-        """How old commands get at least in the space that keeps them longest."""
+        """The longest history retention of any space."""
         return max([self.history_ms, *self._kept_ms.values()])
 
     @property
     def cuts_history(self) -> bool:
-        """Whether old commands may be deleted in some space."""
+        """Whether any space may delete old commands."""
         return self.history_ms < math.inf or self._some_cut
 
 
 class Description(NamedTuple):
-    """legal: numbers; None for a list of origins. usual: what counts where nothing is set."""
+    """The definition of one space setting.
+
+    legal: the range of valid numbers, or None if the setting is a list of origins.
+    usual: the default value, for display.
+    about: a human-readable description.
+    """
 
     legal: Range | None
     usual: str
@@ -122,7 +134,7 @@ class Description(NamedTuple):
 
     @property
     def shape(self) -> str:
-        """What would be legal, for people."""
+        """A human-readable description of the valid values."""
         return str(self.legal) if self.legal is not None else f"at most {ORIGINS_MAX} of http[s]://host[:port]"
 
 
@@ -154,18 +166,19 @@ SETTINGS: Final[Mapping[str, Description]] = {
 
 
 NEWER: Final = frozenset(("asks_bytes_max", "file_bytes_max", "files_bytes_max"))
-"""Releases before 0.3 do not know these."""
+"""The settings that releases before 0.3 do not support."""
 
 
 def given_settings(of: SpaceSettings | None) -> dict[str, str]:
-    """What is set, by name, as JSON values."""
+    """Return the overridden settings by name, as JSON values."""
     values = {name: getattr(of, name, None) for name in SETTINGS}
     return {name: msgspec.json.encode(value).decode() for name, value in values.items() if value is not None}
 
 
 def parse(name: str, encoded: str) -> int | tuple[str, ...] | None:
-    """The value of a setting, from JSON. Numbers may also be text, with a unit if they count bytes, and lists may be text with
-    commas. Raises InvalidSetting.
+    """Parse a setting's value from JSON. Raises InvalidSetting.
+
+    A number may also be a string, with a unit if it counts bytes. A list may also be a comma-separated string.
     """
     described = SETTINGS.get(name)
     if described is None:

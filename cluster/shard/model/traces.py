@@ -1,13 +1,13 @@
-"""What a node knows of the traces that go through it. Each step of a traced command leaves a `Span` here, and the node exports
-these (`cluster.node.tracing`).
+"""Tracks the distributed traces that pass through a node.
 
-A trace follows a command from its gateway to the leader, into the log, and from there to all replicas. What a document asks,
-sends or sets an alarm for while it runs the command belongs to the trace, too. Other commands pay one test for each batch.
+Each stage of a traced command records a `Span` here, and the node exports the spans (`cluster.node.tracing`). A trace follows a
+command from its gateway to the leader, into the log and on to all replicas. The asks, messages and alarms that the command
+creates belong to the same trace. Untraced commands cost one check per batch.
 
-A span's id follows from its place. So a step that is repeated after a crash gives the same span, not another one.
+A span's ID is derived from its location, so a stage that is repeated after a crash produces the same span.
 
-Invariant: nothing here influences a document, an answer or what is logged beside the contexts themselves. All tables are
-bounded: what does not fit is missing in its trace.
+Invariant: tracing affects no document or response, and adds nothing to the log except the trace contexts. All tables are
+bounded, and an overflow only drops spans.
 """
 
 from __future__ import annotations
@@ -33,26 +33,30 @@ from cluster.shard.model.document import LiveDocument, Ran
 from cluster.shard.model.entries import CommandKind, Entry, LogCommand, sender_in
 
 CALL: Final = "moot.call"
-"""A client's call, from its arrival at the gateway until its answer leaves."""
+"""The span of a client's call, from its arrival at the gateway until its response is sent."""
 FORWARD: Final = "moot.forward"
 KEPT_MAX: Final = 16_384
-"""Commands on their way, and what commands have caused. Of more, the oldest are forgotten, and their traces end there."""
+"""The size of each table of in-flight commands and their effects. The oldest are evicted, and their traces end there."""
 LOGGED_MAX: Final = 64
-"""Entries of one shard whose way to the followers is noted."""
+"""The maximum number of entries per shard whose replication is being traced."""
 
 Stream = tuple[NodeId, int]
 """See `cluster.shard.messages.ready.StreamKey`."""
 Origin = tuple[Stream, int]
-"""An operation: its stream, and its number there."""
+"""An operation's stream and its ID on that stream."""
 Traced = list[tuple[int, Context]]
-"""Contexts by the number of an operation, or by the place of a command in its entry."""
+"""Trace contexts, keyed by operation ID or by a command's offset in its entry."""
 K = TypeVar("K")
 V = TypeVar("V")
 
 
 class Span(NamedTuple):
-    """One step. parent: of the span that has caused it. Times are the node's monotonic milliseconds. about: its attributes,
-    without the prefix `moot.`. error: why it failed, empty if it did not.
+    """A finished tracing span, which covers one stage of a command.
+
+    parent: the context of the parent span.
+    began_ms, ended_ms: readings of the node's monotonic clock.
+    about: the span's attributes, without the prefix `moot.`.
+    error: why the stage failed, or empty if it succeeded.
     """
 
     name: str
@@ -65,7 +69,10 @@ class Span(NamedTuple):
 
 
 class _Logged(Struct):
-    """A traced entry on its way to the disks of its replicas. lacking: the nodes that do not have it yet."""
+    """A traced log entry that is being replicated.
+
+    lacking: the nodes that have not stored it yet.
+    """
 
     index: LogIndex
     term: Term
@@ -75,7 +82,7 @@ class _Logged(Struct):
 
 
 class _Named(Struct):
-    """What the payloads of commands name that follow from others."""
+    """The payload fields that link a command to the alarm, ask or outgoing message of an earlier command."""
 
     alarm: str = ""
     ask: str = ""
@@ -90,21 +97,23 @@ def _named(payload: bytes) -> _Named:
     try:
         return _decode(payload)
     except UNDECODABLE:
-        return _Named()  # whoever runs the command refuses it
+        return _Named()  # apply rejects the malformed command
 
 
 def _keep(table: OrderedDict[K, V], key: K, value: V) -> None:
-    """Add to a table, and forget the oldest if it is full."""
+    """Add an entry to a table, and evict the oldest if the table is full."""
     table[key] = value
     if len(table) > KEPT_MAX:
         table.popitem(last=False)
 
 
 class Traces:
-    """Of one node. clock: monotonic milliseconds. since_ms: when this process began, in Unix milliseconds. What was logged
-    before has its spans already, and is only run again.
+    """One node's tracing state, which propagates trace contexts and records spans.
 
-    spans: those that ended; None while the node exports none. It passes traces on all the same.
+    clock: monotonic milliseconds.
+    since_ms: the Unix time in milliseconds at which this process started. Older entries are being replayed, and already have
+    spans.
+    spans: the finished spans, or None if the node exports none. It still propagates contexts in that case.
     """
 
     __slots__ = (
@@ -129,50 +138,50 @@ class Traces:
         self.since_ms = 0
         self.spans: list[Span] | None = None
         self.waiting: OrderedDict[Origin, tuple[Context, float]] = OrderedDict()
-        """Operations that are not logged yet, and when they came."""
+        """The operations that have not been logged yet, with their arrival times."""
         self.forwarded: OrderedDict[Origin, tuple[Context, Context, float, NodeId]] = OrderedDict()
-        """Those that another node was sent, and has not answered."""
+        """The operations that were forwarded to another node and have no response yet."""
         self.encoded: list[tuple[list[LogCommand], Traced]] = []
-        """The commands of entries that are about to be proposed, or that Raft has refused."""
+        """The commands of entries that are about to be proposed, or that Raft has rejected."""
         self.logged: dict[ShardId, list[_Logged]] = {}
         self._applied: dict[ShardId, LogIndex] = {}
-        """The last traced entry that ran here. A replica that gets another one's records runs some entries again."""
+        """The last traced entry applied in each shard. A replica that installs a peer's checkpoints reapplies some entries."""
         self.shown: dict[ShardId, list[tuple[Context, Name, float]]] = {}
-        """Documents that have changed, and whose viewers are not told yet."""
+        """The changed documents whose viewers have not been sent the changes yet."""
         self.causes: OrderedDict[tuple[str, str, int], Context] = OrderedDict()
-        """Commands from which others may follow, by document and position."""
+        """The contexts of commands that may cause further commands, by document and position."""
         self._rung: OrderedDict[tuple[str, str, str], None] = OrderedDict()
-        """Alarms. One that repeats belongs to its trace once."""
+        """The alarms that have fired. Only the first firing of a repeating alarm joins the trace."""
         self._asked: OrderedDict[str, Context] = OrderedDict()
-        """By the id of an ask."""
+        """The context of each traced ask, by ask ID."""
 
     def _within(self, name: str, parent: Context, *place: object) -> Context:
-        """The context of a span. place: tells it from others with the same name and parent."""
+        """Derive a span's context. `place` distinguishes it from other spans with the same name and parent."""
         digest = blake2b(parent, digest_size=CONTEXT_BYTES - TRACE_BYTES)
         digest.update(f"{name} {self.node} {place}".encode())
         return parent[:TRACE_BYTES] + digest.digest()
 
     def _note(self, name: str, parent: Context, own: Context, began_ms: float, error: str = "", **about: str | int) -> None:
-        """Note a span that ends now."""
+        """Record a span that ends now."""
         if self.spans is not None:
             self.spans.append(Span(name, parent, own[TRACE_BYTES:], began_ms, self.clock(), about, error))
 
-    # -- on the way to the leader ------------------------------------------------------------------------------------
+    # -- forwarding to the leader ------------------------------------------------------------------------------------
 
     @property
     def busy(self) -> bool:
-        """Whether commands that are put into an entry may belong to traces."""
+        """Whether any command in a new entry may be traced."""
         return bool(self.waiting or self.causes or self._asked)
 
     def arrived(self, stream: Stream, traced: Iterable[tuple[int, Context]]) -> None:
-        """These operations of a stream belong to traces. Contexts may be of other nodes, and are checked here."""
+        """Register a stream's traced operations. The contexts may come from other nodes, so they are validated here."""
         now_ms = self.clock()
         for operation, context in traced:
             if len(context) == CONTEXT_BYTES:
                 _keep(self.waiting, (stream, operation), (context, now_ms))
 
     def sending(self, stream: Stream, operations: Iterable[Operation]) -> None:
-        """Documents send each other something. It belongs to the traces of the commands that sent it."""
+        """Attach messages between documents to the traces of the commands that sent them."""
         for operation in operations:
             if operation.kind == Kind.DELIVER:
                 space, _, key = sender_in(operation.principal).partition("/")
@@ -181,7 +190,7 @@ class Traces:
                     self.arrived(stream, [(operation.id, context)])
 
     def leave(self, stream: Stream, to: NodeId, operations: Iterable[Operation]) -> Traced:
-        """These operations are sent to a leader on another node. Returns the contexts that go with them."""
+        """Record that these operations are being forwarded to a remote leader. Return the contexts to send with them."""
         leaving = []
         for operation in operations:
             waited = self.waiting.pop((stream, operation.id), None)
@@ -192,7 +201,7 @@ class Traces:
         return leaving
 
     def returned(self, stream: Stream, replies: Iterable[Reply]) -> None:
-        """A leader on another node has answered."""
+        """Finish the forwarding spans of the operations that a remote leader has responded to."""
         for reply in replies:
             sent = self.forwarded.pop((stream, reply.id), None)
             if sent is not None:
@@ -203,7 +212,7 @@ class Traces:
     # -- in the log --------------------------------------------------------------------------------------------------
 
     def encode(self, origins: Sequence[Origin], commands: list[LogCommand]) -> Traced | None:
-        """The contexts of the commands of a new entry, by their places; None if there are none."""
+        """Return the contexts of a new entry's commands by offset, or None if none is traced."""
         waiting = self.waiting
         traced: Traced = []
         for place in [place for place, origin in enumerate(origins) if origin in waiting]:
@@ -221,7 +230,7 @@ class Traces:
         return traced
 
     def _cause_of(self, command: LogCommand) -> Context | None:
-        """What an alarm, an answer, or the news of something sent follows from."""
+        """Return the context of the command that caused an alarm, an answer or the result of an outgoing message."""
         named = _named(command.payload)
         if command.kind == CommandKind.ANSWER:
             return self._asked.get(named.ask)
@@ -234,7 +243,7 @@ class Traces:
         return cause
 
     def proposed(self, shard: ShardId, ticket: Ticket, entries: Iterable[list[LogCommand]], nodes: Iterable[NodeId]) -> None:
-        """The entries with these commands are in the leader's log, and go to the disks of these nodes."""
+        """Record that the entries with these commands are in the leader's log and are being replicated to `nodes`."""
         encoded, self.encoded = self.encoded, []
         for place, commands in enumerate(entries):
             for known, traced in encoded:
@@ -244,7 +253,7 @@ class Traces:
                     del logged[:-LOGGED_MAX]
 
     def stored(self, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
-        """A node has all entries of this leader up to `through` on its disk."""
+        """Record that a node has durably stored this leader's entries up to `through`."""
         name, about = ("moot.append", {}) if node == self.node else ("moot.replicate", {"peer": node})
         waiting = []
         for entry in self.logged.get(shard, ()):
@@ -253,7 +262,7 @@ class Traces:
                 for place, parent in entry.traced:
                     own = self._within(name, parent, shard, term, entry.index, place, node)
                     self._note(name, parent, own, entry.at_ms, shard=shard, **about)
-            if entry.lacking and entry.term >= term:  # others are of an earlier leadership
+            if entry.lacking and entry.term >= term:  # drop the entries of earlier terms
                 waiting.append(entry)
         if waiting:
             self.logged[shard] = waiting
@@ -272,7 +281,7 @@ class Traces:
         *,
         leads: bool,
     ) -> None:
-        """The commands of an entry have run here, document by document."""
+        """Record the spans of an applied entry. `rows` has its executed commands, grouped by document."""
         shard, index = place
         is_new = entry.now_ms >= self.since_ms and index > self._applied.get(shard, 0)
         if is_new:
@@ -301,7 +310,9 @@ class Traces:
                     self.shown.setdefault(shard, []).append((own, live.id, self.clock()))
 
     def _remember(self, live: LiveDocument, index: int, seed: bytes, context: Context) -> None:
-        """Keep the context of a command for what follows from it, on all replicas: the next leader goes on with it."""
+        """Keep a command's context for the commands that it causes. All replicas do, so that a new leader can continue the
+        trace.
+        """
         if live.sends or live.due_ms is not None:
             _keep(self.causes, (*live.id, index), context)
         pending = None if live.instance is None else live.instance.pending
@@ -310,12 +321,12 @@ class Traces:
                 _keep(self._asked, ask, context)
 
     def asked(self, ask: str) -> str:
-        """The `traceparent` with which a worker gets an ask; empty if it belongs to no trace."""
+        """Return the `traceparent` that a worker receives with an ask, or an empty string if the ask is not traced."""
         context = self._asked.get(ask)
         return "" if context is None else text_of(context)
 
     def told(self, shard: ShardId, watched: Container[Name]) -> None:
-        """The viewers of all documents of a shard were sent what has changed."""
+        """Record that a shard's changes have been sent to all viewers."""
         for parent, document, since_ms in self.shown.pop(shard, ()):
             if document in watched:
                 self._note("moot.push", parent, self._within("moot.push", parent), since_ms, shard=shard)

@@ -1,10 +1,11 @@
-"""Files that clients are uploading at this node, because it leads the shard of their document.
+"""The uploads in progress at this node, which receives them as the leader of their documents' shards.
 
-Everything that can refuse a file is asked before the first byte is taken: the gate of the document by `Reader`, the limits of
-its space and of the uploader here. A client that stops is forgotten, and so are its bytes.
+All admission checks run before the first byte is accepted: `Reader` evaluates the document's gate, and this module checks the
+limits of the space and the uploader. A stalled upload is dropped along with its data.
 
-Invariant: at most UPLOADS_MAX files arrive at a time, and nobody has more than UNNAMED_BYTES_MAX of bytes here that no document
-names. So a stranger cannot fill a disk. Nobody's second file takes the last places of a node, or the last room of a document.
+Invariant: at most UPLOADS_MAX uploads are in progress, and no principal has more than UNNAMED_BYTES_MAX of unreferenced data on
+the node, so an unauthenticated client cannot fill a disk. A principal's additional uploads never take a node's last slots or
+the last of a document's quota.
 """
 
 from __future__ import annotations
@@ -23,20 +24,20 @@ from cluster.storage.engine import Batch
 from cluster.storage.files import StoredFile, part_bytes
 
 UNNAMED_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Of one principal, at one node. Without a token all strangers are one."""
+"""The limit on unreferenced uploaded bytes per principal and node. All anonymous clients count as one principal."""
 UPLOADS_MAX: Final = 64
 UPLOADS_OF_ONE_MAX: Final = 8
 FIRST_PLACES: Final = 32
-"""The last so many are for principals who have no other."""
+"""The number of upload slots that are reserved for principals with no other upload in progress."""
 STALLED_MS: Final = 10_000.0
-"""An upload of which nothing came for so long gives its place to one that finds none."""
+"""An upload that has been idle for this long loses its slot if another upload needs it."""
 PAUSE_MS_MAX: Final = 30_000.0
-"""An upload of which nothing came for so long has ended."""
+"""An upload that has been idle for this long is dropped."""
 RETRY_MS: Final = 500
 
 
 class _Upload:
-    """One file that arrives."""
+    """The progress of one file that a client is uploading."""
 
     __slots__ = ("heard_ms", "receipt", "received", "sha", "size", "who")
 
@@ -50,7 +51,10 @@ class _Upload:
 
 
 class Uploads:
-    """All of them. files: what this node has of others."""
+    """The file uploads in progress at one node, and their admission control.
+
+    files: the node's state for large files.
+    """
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -62,12 +66,13 @@ class Uploads:
     def begin(
         self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, batch: Batch, now_ms: float
     ) -> None:
-        """Somebody whom the document admits wants to upload a file. named: the files that the document names already. Raises
-        TooLarge, Overloaded or StorageFull.
+        """Start an upload for a principal that the document's gate admits. Raises TooLarge, Overloaded or StorageFull.
+
+        named: the files that the document already references.
         """
         name, size, who = (operation.space, operation.key), operation.size, operation.principal
         if (name, operation.upload) in self._open or self._files.find(name, operation.upload) is not None:
-            return  # the answer was lost
+            return  # a retry after a lost response
         if operation.upload in self._files.holds:
             raise UploadLost
         if size <= BLOB_BYTES_MAX:
@@ -103,7 +108,9 @@ class Uploads:
         self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
 
     def _find_place(self, batch: Batch, now_ms: float, *, is_first: bool) -> bool:
-        """Whether one more upload may begin. is_first: whether its principal has no other."""
+        """Whether another upload may start, if necessary by evicting a stalled one. `is_first` means that its principal has no
+        other.
+        """
         if len(self._open) < (UPLOADS_MAX if is_first else UPLOADS_MAX - FIRST_PLACES):
             return True
         key = min(self._open, key=lambda each: self._open[each].heard_ms)
@@ -113,8 +120,9 @@ class Uploads:
         return True
 
     def take(self, operation: Operation, batch: Batch, now_ms: float) -> Hold | None:
-        """Take the next part, or a repeated one. Returns the promise once the file is whole. Raises
-        UploadLost if the client must begin again, or InvalidRequest.
+        """Accept the next chunk, or ignore a duplicate. Once the file is complete, return the promise to retain it.
+
+        Raises UploadLost if the client must start over, or InvalidRequest.
         """
         name = (operation.space, operation.key)
         hold = self._files.find(name, operation.upload)
@@ -143,11 +151,11 @@ class Uploads:
 
     @property
     def deadline_ms(self) -> float:
-        """When the next one has paused for too long."""
+        """The time at which the next idle upload expires."""
         return min([upload.heard_ms for upload in self._open.values()], default=float("inf")) + PAUSE_MS_MAX
 
     def end_silent(self, batch: Batch, now_ms: float) -> None:
-        """Forget the uploads that have paused for too long."""
+        """Drop the uploads that have been idle for too long."""
         for key, upload in list(self._open.items()):
             if now_ms >= upload.heard_ms + PAUSE_MS_MAX:
                 del self._open[key]

@@ -1,14 +1,14 @@
-"""What the documents of each space cost, as this node counts it, and which spaces have used up their balance.
+"""Meters the usage of each space on this node, and tracks which spaces have exhausted their balance.
 
-The unit is a step, as in the budget of handlers. Each command costs those of its handler, also if that fails, and some for
-being stored. The leader that proposed a command charges for it when it has run. Each entry is proposed once, so nothing is
-charged twice. What was on its way when its leader was lost is free.
+The unit is the step, as in handler budgets. A command costs the steps of its handler, even if the handler fails, plus a fixed
+amount for being stored. The leader that proposed a command charges for it after it has run. Each entry is proposed once, so
+nothing is charged twice. Commands that were in flight when their leader failed are free.
 
-Views, policies and gates that run for a reader are charged by the node that answers. Reads go on without a balance, and owe
-nothing then: otherwise readers could use up the next payment before anybody writes.
+Views, policies and gates that run for a read are charged by the node that serves it. Reads continue when the balance is
+exhausted, and accrue no debt then; otherwise readers could consume the next payment before any write.
 
-A node may use what the account of a space has granted it (`cluster.core.clients.balances`), and a little more while it waits
-for the next grant.
+A node may use the steps that the space's account has granted it (`cluster.core.clients.balances`), and a small overdraft while
+it waits for the next grant.
 """
 
 from __future__ import annotations
@@ -25,19 +25,21 @@ from cluster.ids import DocumentId
 from cluster.shard.model.entries import LogCommand
 
 LEASE_STEPS: Final = 1_000_000
-"""A node has at most so many steps that it did not use, and owes at most so many. Handlers take no more, unless owners
-allow it."""
+"""The most steps that a node holds unused, and the most that it may overdraw. It also covers one handler's default budget."""
 MESSAGE_STEPS: Final = 100
-"""What a command costs beside its handler. A small one takes a node as long as a handler with so many steps."""
+"""The fixed cost of a command, in addition to its handler. A small command takes a node as long as this many steps."""
 NAMES_MAX: Final = 1_000
-"""Documents and principals that are counted one by one, of each space."""
+"""The number of documents and principals per space whose usage is tracked individually."""
 WAIT_MS: Final = 50
 
 _principal = attrgetter("principal")
 
 
 class Payment(Struct, frozen=True, array_like=True):
-    """What somebody has added to a balance. at_ms: Unix milliseconds."""
+    """One payment into a space's balance.
+
+    at_ms: the Unix time in milliseconds.
+    """
 
     at_ms: int
     by: str
@@ -46,10 +48,12 @@ class Payment(Struct, frozen=True, array_like=True):
 
 
 class Balance(Struct, frozen=True, array_like=True):
-    """What was paid for a space.
+    """A space's prepaid quota of steps, as stored in the cluster metadata.
 
-    paid: ever. limited: whether it may use no more. payments: the newest ones. daily: what it has at least at the beginning of
-    a day (UTC).
+    paid: the total of all payments.
+    limited: whether the space may use no more than it has paid for.
+    payments: the latest payments.
+    daily: the minimum balance at the start of each day (UTC).
     """
 
     space: str
@@ -60,11 +64,13 @@ class Balance(Struct, frozen=True, array_like=True):
 
 
 class Lease:
-    """What this process may use of one balance.
+    """The share of a space's balance that this process has been granted, and how much of it has been used.
 
-    paid, daily, limited: as the cluster has decided. used, granted: since the process started. last: the size of the last
-    grant. asked: whether the account is being asked. empty_at: how much was paid when the account said that nothing is left; -1
-    if it said otherwise.
+    paid, daily, limited: copied from the cluster metadata.
+    used, granted: the totals since the process started.
+    last: the size of the last grant.
+    asked: whether a request to the space's account is in flight.
+    empty_at: the value of `paid` when the account reported that it was exhausted, or -1 if it is not.
     """
 
     __slots__ = ("asked", "daily", "empty_at", "granted", "last", "limited", "paid", "used")
@@ -81,17 +87,17 @@ class Lease:
 
     @property
     def closed(self) -> bool:
-        """Whether everything is used up. Further payments open it again."""
+        """Whether the balance is exhausted. A further payment reopens it."""
         return self.limited and self.used >= self.granted and self.empty_at >= self.paid
 
     @property
     def wanting(self) -> bool:
-        """Whether the account is to be asked for more."""
+        """Whether another grant should be requested from the account."""
         return self.limited and not self.asked and self.empty_at < self.paid and 2 * (self.granted - self.used) <= self.last
 
 
 class Uses:
-    """Steps by name. When there are many names, those with the fewest steps are only counted together."""
+    """A bounded table of step counts by name. When it is full, the smallest counts are merged into `others`."""
 
     __slots__ = ("by_name", "others")
 
@@ -100,7 +106,7 @@ class Uses:
         self.others = 0
 
     def add(self, name: str, steps: int) -> None:
-        """Count steps."""
+        """Add steps to a name's count."""
         by_name = self.by_name
         by_name[name] = by_name.get(name, 0) + steps
         if len(by_name) > 2 * NAMES_MAX:
@@ -109,12 +115,15 @@ class Uses:
             self.by_name = dict(kept)
 
     def most(self, count: int) -> list[tuple[str, int]]:
-        """Those with the most steps."""
+        """Return the names with the most steps."""
         return sorted(self.by_name.items(), key=lambda one: (-one[1], one[0]))[:count]
 
 
 class SpaceUse:
-    """What one space has used at this node since the process started. read: the part of the steps that readers have used."""
+    """The steps that one space has used on this node since the process started.
+
+    read: the portion of `steps` that reads have used.
+    """
 
     __slots__ = ("documents", "principals", "read", "steps")
 
@@ -126,7 +135,10 @@ class SpaceUse:
 
 
 class Usage:
-    """Of one node. wanting: the spaces whose accounts are to be asked."""
+    """One node's metering of steps per space, and its leases on the spaces' balances.
+
+    wanting: the spaces for which another grant should be requested.
+    """
 
     def __init__(self) -> None:
         self.spaces: dict[str, SpaceUse] = {}
@@ -135,7 +147,7 @@ class Usage:
         self.lease_steps = LEASE_STEPS
 
     def decided(self, balances: Iterable[Balance]) -> None:
-        """The cluster has decided what was paid. Nothing that a lease knows is forgotten, because its numbers only grow."""
+        """Adopt the balances from new cluster metadata. Leases keep their counters, which only grow."""
         for balance in balances:
             lease = self.leases.setdefault(balance.space, Lease())
             if balance.daily != lease.daily:
@@ -143,14 +155,14 @@ class Usage:
             lease.paid, lease.daily, lease.limited = balance.paid, balance.daily, balance.limited
 
     def charge(self, document: DocumentId, commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> None:
-        """Commands of one document have run, and this node had proposed them."""
+        """Charge for one document's executed commands, which this node proposed."""
         steps = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
         total = sum(steps)
         use = self._of(document.space)
         use.steps += total
         use.documents.add(document.key, total)
         principals = list(map(_principal, commands))
-        if principals.count(principals[0]) == len(principals):  # as in the batches of a session
+        if principals.count(principals[0]) == len(principals):  # the common case of one session's batch
             use.principals.add(principals[0], total)
         else:
             for principal, each in zip(principals, steps, strict=True):
@@ -158,7 +170,7 @@ class Usage:
         self._pay(document.space, total)
 
     def charge_read(self, space: str, key: str, principal: str, steps: int) -> None:
-        """Code has run for a reader. key: empty if it belongs to no document."""
+        """Charge for code that ran for a read. `key` is empty if the code did not run for a particular document."""
         use = self._of(space)
         use.steps += steps
         use.read += steps
@@ -182,12 +194,14 @@ class Usage:
                 self.wanting[space] = None
 
     def closed(self, space: str) -> bool:
-        """Whether the balance of a space is used up."""
+        """Whether a space's balance is exhausted."""
         lease = self.leases.get(space)
         return lease is not None and lease.closed
 
     def check(self, space: str) -> None:
-        """Raises BalanceExhausted if a space may not write, and Unavailable if its account does not say for too long."""
+        """Raise BalanceExhausted if a space may not write, or Unavailable if the overdraft ran out before its account
+        responded.
+        """
         lease = self.leases.get(space)
         if lease is None or not lease.limited or lease.used < lease.granted:
             return

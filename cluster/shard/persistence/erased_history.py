@@ -1,8 +1,8 @@
-"""Keeps erased history, and old history that was deleted, away from replicas that get history from others.
+"""Ensures that erased or truncated history does not return when a replica receives history from its peers.
 
-Rows come without the log after a snapshot or a split, and when a replica was wrong. So a replica can get what it has erased
-already, from one that has not, and it can still have what the others have erased. The first row that is left of a document
-tells: it is the erasure, or says that old rows were deleted.
+History rows arrive outside the log after a snapshot, a split or a repair. A replica can therefore receive rows that it has
+already erased from a peer that has not, or still hold rows that its peers have erased. A document's first remaining row
+resolves this, because it is either the erasure itself or is marked as truncated.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _MARK = ERASE_CHANNEL.encode()
 
 
 def erases(body: bytes) -> bool:
-    """Whether a row says that nothing is left from before it."""
+    """Whether a row marks all earlier rows as deleted."""
     return is_cut(body) or is_erasure(body)
 
 
@@ -34,24 +34,25 @@ def is_erasure(body: bytes) -> bool:
 
 
 def erased_through(history: HistoryStore, document: DocumentId) -> LogIndex:
-    """The entry from which on this replica keeps history, if it has erased or deleted anything of the document; else 0."""
+    """Return the log index of a document's first history row if earlier rows were erased or truncated, and 0 otherwise."""
     first = history.first(document)
     return row_index(first.body) if first is not None and erases(first.body) else LogIndex(0)
 
 
 def erase_ahead(history: HistoryStore, batch: Batch, document: DocumentId, position: tuple[int, int], entry: LogIndex) -> None:
-    """Delete the rows from the position of an erasure on that are older than its entry. There are some if the erasure comes
-    from a replica that froze the document early, and so has run fewer commands.
+    """Delete the rows at or after an erasure's position that come from earlier log entries than the erasure.
+
+    Such rows exist if the erasure comes from a replica that froze the document early, and so has run fewer commands.
     """
     end = (keys.EPOCH_MAX, keys.INDEX_MAX)
-    with suppress(StorageDamaged):  # whoever reads that history is told
+    with suppress(StorageDamaged):  # a later read of that history reports the corruption
         while (rows := history.between(document, position, end, 1)) and row_index(rows[0].body) < entry:
             history.remove(batch, document, rows[0])
             position = (rows[0].epoch, rows[0].last[1] + 1)
 
 
 def put(history: HistoryStore, batch: Batch, document: DocumentId, epoch: int, row: tuple[int, int, bytes]) -> None:
-    """Store a row as (first_index, count, body). If it is an erasure, everything before it goes."""
+    """Store a row, given as (first_index, count, body). If it marks earlier rows as deleted, delete them."""
     if erases(row[2]):
         history.erase_before(batch, document, epoch, row[0])
     history.append(batch, document, epoch, *row)

@@ -1,12 +1,12 @@
-"""The last row of a shelved document's history. Its pack has that too, so the disks need not.
+"""Removes the last history row of a cold document from the disk, because its pack has a copy, and restores it on reload.
 
-A document that nobody uses keeps its last row alone (`cluster.shard.persistence.old_history`), or never had another one. That
-can be as large as its record. The stub says where the row begins. When the record comes back, so does the row.
+An idle document keeps only its last row (`cluster.shard.persistence.old_history`), or never had another. That row can be as
+large as the checkpoint. The stub records where the row starts, and the row is reloaded together with the checkpoint.
 
-Each replica deletes it for itself, like old history. So some may have it, and others not.
+Each replica deletes the row independently, like old history, so only some replicas may have it.
 
-Invariant: a row is deleted only if it comes back as it was: as the beginning of its document, or as the first one that is left,
-with the record behind it.
+Invariant: a row is deleted only if it will be restored unchanged: either as the start of its document, or as the first row of a
+truncated history, with the checkpoint that follows it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ _BEGINNINGS = frozenset((CommandKind.CREATE, CommandKind.FORK))
 
 
 def last_row(history: HistoryStore, document: DocumentId, chain: bytes) -> StoredCommands | None:
-    """The row that led to a document with this chain; None if it is not here. Raises StorageDamaged."""
+    """Return the last history row if it produced this chain, or None if this replica does not have it.
+
+    Raises StorageDamaged.
+    """
     last = history.last(document)
     if last is None or decode_row(last.body).after != chain[:CHAIN_MARK_BYTES]:
         return None
@@ -47,10 +50,10 @@ def last_row(history: HistoryStore, document: DocumentId, chain: bytes) -> Store
 
 
 def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentId, batch: Batch) -> bool:
-    """Delete the history of a shelved document if it is only the last row, and that comes back as it is. Returns whether it was
-    deleted. Raises StorageDamaged.
+    """Delete a cold document's history if it consists of only the last row and that row will be restored unchanged.
 
-    Without the last row, this replica was away when the others deleted or erased what it still has. That goes, too.
+    A history that ends before the last row is deleted too, because the replica was offline when its peers truncated or erased
+    those rows. Return whether the history was deleted. Raises StorageDamaged.
     """
     name = (document.space, document.key)
     if not cache.owns(*name) or name in cache.held or cache.peek(*name) is not None:
@@ -63,7 +66,7 @@ def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentI
         return True
     if first != last or packed != first.first:
         return False
-    is_same = is_cut(first.body) != _begins(decode_row(first.body)) or first.first == (1, 1)  # before that there is nothing
+    is_same = is_cut(first.body) != _begins(decode_row(first.body)) or first.first == (1, 1)  # no row can precede (1, 1)
     if is_same:
         history.remove(batch, document, first)
     return is_same
@@ -72,26 +75,27 @@ def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentI
 def put_back(
     cache: DocumentCache, history: HistoryStore, document: DocumentId, row: StoredCommands, record: bytes, batch: Batch
 ) -> None:
-    """A shelved document comes back. Store the last row of its history again if it was deleted here. record: as it is in the
-    pack.
+    """Restore the last history row of a reloaded document, if this replica had deleted it.
 
-    If the disk does not have the stub yet, the document was shelved in this same turn. Then nothing was deleted since.
+    If the stub is not on disk yet, the document was offloaded in this same turn, and nothing has been deleted.
+
+    record: the checkpoint from the pack.
     """
-    with suppress(StorageDamaged):  # whoever reads it is told
+    with suppress(StorageDamaged):  # a later read of that history reports the corruption
         stored, last = cache.stored(document), history.last(document)
         if stored is None or decode_head(stored).format != STUB_FORMAT or (last is not None and last.first >= row.first):
             return
         if decode_record(stored).chain != decode_record(record).chain:
             return
         is_first = not cache.awaits_history or erases(row.body)
-        if is_first:  # what is before it, the others have deleted
+        if is_first:  # the other replicas have deleted all earlier rows
             history.cut_before(batch, document, row)
         body = returned(row, record, is_first=is_first)
         history.append(batch, document, row.epoch, row.first_index, row.count, body)
 
 
 def returned(row: StoredCommands, record: bytes, *, is_first: bool = True) -> bytes:
-    """What is stored of a row that comes back. is_first: no older one is on its way from another replica."""
+    """Return the stored form of a restored row. `is_first` means that no older rows are expected from other replicas."""
     plain = decode_row(row.body)
     if _begins(plain):
         return row.body
@@ -100,7 +104,10 @@ def returned(row: StoredCommands, record: bytes, *, is_first: bool = True) -> by
 
 
 def as_first(body: bytes) -> bytes:
-    """A row of another replica, which came back while this one was away. What was before it was deleted here."""
+    """Mark a peer's row as the first.
+
+    The peer restored it while this replica, which has deleted the earlier rows, was offline.
+    """
     row = decode_row(body)
     return body if is_cut(body) or _begins(row) else encode_row(FirstRow(**asdict(row), record=b""))
 

@@ -1,17 +1,17 @@
-"""Deletes old history of documents, and keeps what the rest needs to be run.
+"""Truncates the histories of documents, while keeping the remainder replayable.
 
-Whoever wants an earlier state runs the commands up to there, and needs the document from before them. So when the beginning of
-a history is deleted, the first row that stays gets the document's record behind its commands:
+Reconstructing an earlier state means replaying commands from a starting state. When the start of a history is deleted, the
+first remaining row therefore receives a copy of the checkpoint as of that row:
 
-    1  2  3  4  5  6  7  8           a document in use. Row 1 is old
-    1  2  3  4  5  6  7  8  9        row 1 has a copy of the stored record, which stands at 8: the history will begin there
-    8  9  10  11  12                 row 8 is old, too. It has that copy now
+    1  2  3  4  5  6  7  8           an active document whose row 1 has expired
+    1  2  3  4  5  6  7  8  9        row 1 holds a copy of the checkpoint at row 8, where the history will start next
+    8  9  10  11  12                 row 8 has expired too, so it becomes the first row and takes over the copy
 
-A document that nobody uses keeps its last row alone. The stored record is the one behind it, and the row gets a copy before
-that is replaced.
+An idle document keeps only its last row. The stored checkpoint matches that row, so the row receives a copy only when the
+checkpoint is about to be replaced.
 
-Each replica does this for itself. So histories may begin at different places, and are equal from there on. With an archive,
-nothing is deleted before that has it (`cluster.core.archiving.history`).
+Each replica truncates independently, so histories may start at different rows but are identical from there on. With an archive,
+nothing is deleted before it is archived (`cluster.core.archiving.history`).
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from cluster.storage.engine import Batch
 from cluster.storage.history import HistoryStore, StoredCommands
 
 MayGo = Callable[[StoredCommands], bool]
-"""Says whether everything before a value of a history may be deleted now."""
+"""A predicate for whether all history before a given row may be deleted now."""
 ANYTHING: Final[MayGo] = lambda place: True  # noqa: E731 - it has a type
 
 
 class OldHistory:
-    """Cuts the histories of one shard's documents."""
+    """Truncates expired history for one shard's documents, keeping the checkpoints needed to replay the remainder."""
 
     __slots__ = ("_cache", "_history")
 
@@ -45,9 +45,9 @@ class OldHistory:
         cache.on_wake = self._wake
 
     def cut(self, document: DocumentId, before_ms: int, batch: Batch, may_go: MayGo = ANYTHING) -> None:
-        """Delete what is older than this, as far as the rest can be run without it. Raises StorageDamaged.
+        """Delete the rows older than `before_ms`, as far as the remainder stays replayable. Raises StorageDamaged.
 
-        A document whose replicas differ keeps everything, so that somebody can find out why.
+        A diverged document keeps its whole history, so that operators can investigate.
         """
         first = self._history.first(document)
         if first is None or row_time_ms(first.body) >= before_ms or not self._cache.owns(document.space, document.key):
@@ -80,13 +80,13 @@ class OldHistory:
     def _later(
         self, document: DocumentId, first: StoredCommands, row: FirstRow, before_ms: int, batch: Batch
     ) -> StoredCommands | None:
-        """The row that was chosen as the next beginning, if that is old by now."""
+        """Return the row that was chosen to become the first, if it has expired by now."""
         later = self._history.ending_at(document, _end_of(row.later))
         if later is not None and row_time_ms(later.body) >= before_ms:
             return None
         if later is not None and decode_row(later.body).after == decode_record(row.later).chain[:CHAIN_MARK_BYTES]:
             return later
-        self._put(document, first, replace(row, later=b""), batch)  # what other replicas had has replaced it
+        self._put(document, first, replace(row, later=b""), batch)  # a repair has replaced the chosen row
         return None
 
     def _begin(self, document: DocumentId, place: StoredCommands, record: bytes, batch: Batch) -> None:
@@ -94,10 +94,11 @@ class OldHistory:
         self._put(document, place, FirstRow(**asdict(decode_row(place.body)), record=record), batch)
 
     def _wake(self, live: LiveDocument, batch: Batch) -> bool:
-        """The stored record will be replaced. If the history begins with its last commands, keep a copy there.
+        """Copy the stored checkpoint into the first row before it is replaced, if the history depends on it.
 
-        If no command has run, the document still rests. But if the archive has given it back, it gets its copy at once: when a
-        command follows in the same turn, the disk does not have the record yet.
+        Return whether the document is still `rested`, which it is if no command has run. A document that was just reloaded from
+        the archive gets its copy immediately, because its checkpoint would not be on disk yet if a command followed in the same
+        turn.
         """
         try:
             first, stored = self._history.first(live.id), self._cache.stored(live.id)
@@ -110,7 +111,7 @@ class OldHistory:
                 if row.record == b"":
                     self._put(live.id, first, replace(row, record=stored), batch)
         except StorageDamaged:
-            pass  # whoever reads it is told
+            pass  # a later read of that history reports the corruption
         return False
 
     def _put(self, document: DocumentId, place: StoredCommands, row: FirstRow, batch: Batch) -> None:
@@ -118,8 +119,9 @@ class OldHistory:
 
 
 def first_record(cache: DocumentCache, history: HistoryStore, document: DocumentId) -> bytes:
-    """The record from which the kept history can be run. Empty if nothing was deleted, or if a snapshot has replaced it. Raises
-    StorageDamaged.
+    """Return the checkpoint from which the retained history can be replayed. Raises StorageDamaged.
+
+    It is empty if nothing was deleted, or if a snapshot has replaced that checkpoint.
     """
     first = history.first(document)
     record = None if first is None else decode_first_row(first.body).record
@@ -130,11 +132,11 @@ def first_record(cache: DocumentCache, history: HistoryStore, document: Document
 
 
 def stands_at(record: bytes, place: StoredCommands) -> bool:
-    """Whether a record is the document behind a row. That of a shelved document has no state."""
+    """Whether a checkpoint holds the document's state immediately after a row. A cold document's stub holds no state."""
     return _end_of(record) == place.last and decode_head(record).format != STUB_FORMAT
 
 
 def _end_of(record: bytes) -> tuple[int, int]:
-    """The position of a record."""
+    """Return the position of a checkpoint."""
     head = decode_head(record)
     return head.epoch, head.index

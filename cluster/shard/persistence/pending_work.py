@@ -1,7 +1,7 @@
-"""Goes through the documents of a shard for which something waits, a few at a time, so that other work comes between.
+"""Scans a shard's documents that have pending work, in small batches so that other work can run in between.
 
-A new leader does this for what it has to do unasked. An index on disk names the documents, because it is written with their
-records. Those whose records are not written yet are in memory, and come first.
+A new leader uses this to find its background work. An on-disk index, which is written together with the checkpoints, lists the
+documents. Documents with unsaved changes are in memory, and are returned first.
 """
 
 from __future__ import annotations
@@ -17,20 +17,21 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.storage.keys import document_of
 
 AT_ONCE: Final = 64
-"""Documents that are looked at together; fewer if they are large."""
+"""The number of documents per batch. A batch of large documents has fewer."""
 
 LATER_MS: Final = 250.0
-"""When to go through all documents once more, for example because the code of some was missing."""
+"""The delay before a repeated scan, for example after the code of some documents was missing."""
 
 _NEVER: Final = math.inf
 
 Index = Callable[[bytes, int], list[bytes]]
-"""The names of the next documents after one, from the records on disk, and at most so many."""
+"""A function that reads the next document names from an on-disk index, given the previous name and a limit."""
 
 
 def names_any(index: Index) -> bool:
-    """Whether an index names any document. Call it before the turn writes anything. True if it cannot be read: a walk finds the
-    damage.
+    """Whether an index lists any document. Call this before the turn writes anything.
+
+    An unreadable index counts as non-empty, so that a scan finds the corruption.
     """
     try:
         return bool(index(b"", 1))
@@ -39,9 +40,10 @@ def names_any(index: Index) -> bool:
 
 
 class PendingWorkScanner:
-    """first: documents that come before those of the index.
+    """An incremental scan over the documents that have one kind of pending work.
 
-    due_ms: when `take` has something to do; negative infinity for at once, infinity when all documents were looked at.
+    first: returns the documents to visit before those in the index.
+    due_ms: when `take` next has work. Negative infinity means immediately, and infinity means that the scan has finished.
     """
 
     __slots__ = ("_again", "_cache", "_cursor", "_first", "_index", "_names", "due_ms")
@@ -57,16 +59,17 @@ class PendingWorkScanner:
         self._index = index
         self._first = first
         self._names: list[Name] = []
-        """Documents that are looked at before the index is read on."""
+        """The documents to visit before more of the index is read."""
         self._cursor: bytes | None = None
-        """The last name that was read. None before the beginning."""
+        """The last name that was read from the index, or None before the scan starts."""
         self._again = False
-        """Whether to begin again at the end."""
+        """Whether to start over when the scan finishes."""
         self.due_ms = due_ms
 
     def take(self, now_ms: float, pause_ms: float = 0.0) -> list[LiveDocument]:
-        """The next documents. Those after them come when `pause_ms` have passed. Call it before the turn writes anything: the
-        index then covers everything that was saved.
+        """Return the next batch of documents. The following batch is due after `pause_ms`.
+
+        Call this before the turn writes anything, so that the index covers all saved documents.
         """
         found: list[LiveDocument] = []
         if now_ms < self.due_ms:
@@ -82,7 +85,7 @@ class PendingWorkScanner:
             except CodeMissing:
                 self._again = True
             except StaleRoute:
-                pass  # it left with a split, and its new shard does this
+                pass  # a split moved it, so the child shard handles it
             except StorageDamaged as error:
                 self._cache.unreadable = error.message
                 break
@@ -92,7 +95,7 @@ class PendingWorkScanner:
         return found
 
     def _read_on(self, now_ms: float) -> None:
-        """Find the next names."""
+        """Read the next batch of names."""
         if self._cursor is None:
             self._cursor, self._names = b"", self._first()
             if self._names:
@@ -111,7 +114,7 @@ class PendingWorkScanner:
             self.due_ms = _NEVER
 
     def again(self, now_ms: float) -> None:
-        """Something waits in documents that were looked at. Go through all of them once more."""
+        """Schedule another full scan, because documents that were already visited have pending work."""
         if self.due_ms < _NEVER:
             self._again = True
         else:

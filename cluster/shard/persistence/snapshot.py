@@ -1,12 +1,13 @@
-"""The stored state of a replica as a whole, for snapshots.
+"""A replica's stored state as a whole, for sending and receiving snapshots.
 
-It is read in pieces for another replica. The receiver writes the pieces into a new generation of keys, and then switches to
-that generation in one small batch. `cluster.core.snapshot.transfers` sends the pieces.
+The sender reads its state in chunks, which `cluster.core.snapshot.transfers` sends. The receiver writes them into a new
+generation of keys, and then switches to that generation in one small batch.
 
-Each batch that stores pieces also notes how far the transfer is, so it can be resumed after any crash: `partial` describes the
-generation that is being received, `lacking` the history that did not come with the records.
+Each batch that stores a chunk also records the transfer's progress, so the transfer can resume after any crash. `partial`
+describes the generation being received, and `lacking` describes the history that did not come with the checkpoints.
 
-Invariant: beside the live generation there is at most one other. `partial` describes it, or it is erased before it is used.
+Invariant: at most one generation exists in addition to the live one. Either `partial` describes it, or it is erased before it
+is used.
 """
 
 from __future__ import annotations
@@ -39,23 +40,25 @@ from cluster.storage.log import ShardLog, erase_log, found_log
 from cluster.storage.records import NOT_WAITING, RecordStore, Waiting, erase_records, found_records
 
 Piece = tuple[bytes, bytes]
-"""(stored name, body) of a record or a history row."""
+"""The stored name and body of a checkpoint or a history row."""
 _YES = b"\x01"
 
 
 class ShardMetadata(Struct, frozen=True, array_like=True):
-    """What a shard stores beside its documents: its time, which never decreases, for when the log is cut."""
+    """The shard-wide state that is stored alongside the documents: the shard's time, which must survive log truncation."""
 
     now_ms: int = 0
 
 
 class Partial(Struct, frozen=True, array_like=True):
-    """A generation that is being received.
+    """The stored progress of a snapshot that is being received into a new generation of keys.
 
-    point: every record in it contains all entries up to here; replay begins after it. through: no record contains a later entry
-    than this. after: all records up to this name have arrived; b"" before the first. interval_end: documents from this key
-    hash on may be missing, because some sender had split the shard; 0 if no sender has said its interval. doubted: some
-    sender did not know whether its records are right.
+    point: every checkpoint includes all entries up to this index, and replay starts after it.
+    through: no checkpoint includes a later entry than this.
+    after: all checkpoints up to this name have arrived. It is empty before the first.
+    interval_end: documents from this key hash onward may be missing, because a sender had split the shard. 0 if no sender has
+    reported its hash range.
+    doubted: whether any sender's checkpoints were unverified because of an undecided divergence.
     """
 
     generation: int
@@ -67,9 +70,9 @@ class Partial(Struct, frozen=True, array_like=True):
 
 
 class Lacking(Struct, frozen=True, array_like=True):
-    """History that is missing here: rows of the entries first < index <= last whose names follow `after`.
+    """The range of history that a replica is missing: the rows of the entries in (first, last] whose names follow `after`.
 
-    until_ms: none of these entries has a later time; 0 if that is unknown.
+    until_ms: an upper bound on the timestamps of these entries, or 0 if it is unknown.
     """
 
     first: LogIndex
@@ -79,14 +82,15 @@ class Lacking(Struct, frozen=True, array_like=True):
 
 
 class StoredShard:
-    """One replica's records, history and log on disk.
+    """One replica's checkpoints, history and log on disk, with the progress of snapshots and history transfers.
 
-    partial: an unfinished snapshot; None if there is none. lacking: history that must be fetched; None if none. damaged: why
-    the live generation cannot be used; empty if it can. leaving: leftovers of documents that left with a split; None if none.
-    old_history: keeps what histories without a beginning need; None if all are whole.
-
-    asked_in_vain: whether the other replicas have not given the lacking history for a while. inherits_until_ms: the old shard
-    on this node counts as handing it over until then, by this node's clock.
+    partial: the progress of an unfinished snapshot, if any.
+    lacking: the history that must be fetched, if any.
+    damaged: why the live generation is unusable, or empty if it is usable.
+    leaving: the remaining data of documents that a split has moved, if any.
+    old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
+    asked_in_vain: whether repeated requests to the peers for the missing history have failed.
+    inherits_until_ms: until this time on the node's clock, the local parent shard is assumed to be handing that history over.
     """
 
     __slots__ = (
@@ -133,28 +137,32 @@ class StoredShard:
 
     @property
     def history(self) -> HistoryStore:
-        """The commands of the shard's documents, and their results."""
+        """The store of the documents' commands and their results."""
         return self._history
 
     @property
     def expects_history(self) -> bool:
-        """Whether history is lacking that is likely to come."""
+        """Whether history is missing but is likely to arrive."""
         return self.lacking is not None and not self.asked_in_vain
 
     @property
     def clears(self) -> bool:
-        """Whether the next split has to wait for the leftovers. If these wait for another shard, it takes them over."""
+        """Whether the next split must wait for the cleanup of the last one. It takes over a cleanup that is waiting for another
+        shard.
+        """
         return self.leaving is not None and not self.leaving.waits
 
     @property
     def newest_entry(self) -> LogIndex:
-        """The newest entry that the log or a record has. After a snapshot, records can be ahead of the log."""
+        """The latest entry in the log or in any checkpoint. After a snapshot, checkpoints can be ahead of the log."""
         return max(self._log.last_index, LogIndex(0) if self.lacking is None else self.lacking.last)
 
     @property
     def ahead_of_log(self) -> bool:
-        """Whether records can have entries that the log lacks. Only `lacking` tells so, and it stays until the log
-        has caught up."""
+        """Whether the checkpoints may include entries that are not in the log.
+
+        Only `lacking` records this, so it is kept until the log has caught up.
+        """
         return self.newest_entry > self._log.last_index
 
     def metadata(self) -> ShardMetadata:
@@ -165,7 +173,7 @@ class StoredShard:
         self._records.put_metadata(turn.batch, msgspec.msgpack.encode(metadata))
 
     def archived(self) -> Archived:
-        """How far the shard is in the archive, as this replica last knew. If that cannot be read, nothing is."""
+        """Return the archiving progress that this replica last stored. If it is unreadable, nothing counts as archived."""
         try:
             body = self._records.transfer_note(keys.SHARD_ARCHIVED)
             return Archived() if body is None else msgspec.msgpack.decode(body, type=Archived)
@@ -176,7 +184,7 @@ class StoredShard:
         self._records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(archived))
 
     def note_cut(self, batch: Batch) -> None:
-        """Histories may lack their beginning from now on. They need `old_history` for good, whatever the settings say later."""
+        """Record that histories may be truncated. They then need `old_history` permanently, even if the settings change."""
         if not self._cut:
             self._cut = True
             self._records.put_transfer_note(batch, keys.SHARD_CUT, _YES)
@@ -191,30 +199,30 @@ class StoredShard:
     # -- large files -------------------------------------------------------------------------------------------------
 
     def names_file(self, hash: str) -> bool:
-        """Whether a document names a large file, in the present generation or in one that arrives."""
+        """Whether any document references a large file, in the live generation or in one that is being received."""
         arriving = () if self.partial is None else (self.partial.generation,)
         return any(self._records.names_file(generation, hash) for generation in (self._cache.generation, *arriving))
 
     def named_files(self, after: bytes, limit: int) -> tuple[dict[str, int], bytes]:
-        """See RecordStore.files."""
+        """See `RecordStore.files`."""
         return self._records.files(self._cache.generation, after, limit)
 
     # -- splits ------------------------------------------------------------------------------------------------------
 
     def prepare(self, split: Split) -> SplitStaging:
-        """Begin to copy the documents that a planned split moves."""
+        """Start copying the documents that a planned split moves."""
         staging = SplitStaging(split, self._cache.interval[1], self._records, self._records.beside(split.child), self._cache)
         self._cache.on_change = staging.note
         return staging
 
     def narrow(self, interval: Interval, heir: ShardId, applied: LogIndex, batch: Batch) -> None:
-        """Own less than before, and begin to clear the rest. `heir` gets its history, unless it is NO_HEIR."""
+        """Shrink the hash range and start deleting the data outside it. Its history goes to `heir`, unless that is NO_HEIR."""
         whole_through = applied if self.lacking is None else min(applied, self.lacking.first)
         if self.leaving is not None:
             whole_through = min(whole_through, self.leaving.heir.whole_through)
         left = SplitChild(heir, self._cache.interval[1], whole_through)
         self._cache.on_change = None
-        for live in self._cache.unsaved.values():  # their stored records may lack what the index has already
+        for live in self._cache.unsaved.values():  # the index may list files that their stored checkpoints do not
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
                 named = Waiting(files=live.stored_waiting.files)
                 self._records.index(batch, self._cache.generation, live.id, named, NOT_WAITING)
@@ -229,14 +237,14 @@ class StoredShard:
             self.leaving.gaps_through = self.lacking.last
 
     def clear_away(self, batch: Batch, heir_of: HeirOf) -> None:
-        """Clear the next slice of what left with a split. Raises StorageDamaged."""
+        """Clean up the next slice of the data that a split has moved. Raises StorageDamaged."""
         assert self.leaving is not None, "something is left"
         if self.leaving.step(self._cache.generation, self._cache.interval, batch, heir_of):
             self.leaving = None
             self._records.interval = None
 
     def _load_leaving(self) -> SplitLeftovers | None:
-        """If the note cannot be read, something may be left, but it is unknown for which shard."""
+        """Load the cleanup state of the last split. If it is unreadable, assume that data remains for an unknown child."""
         heir = SplitChild(NO_HEIR, 0)
         try:
             body = self._records.transfer_note(keys.SHARD_LEAVING)
@@ -251,16 +259,19 @@ class StoredShard:
     # -- sending -----------------------------------------------------------------------------------------------------
 
     def read(self, generation: int, after: bytes, bytes_max: int) -> list[Piece]:
-        """The next records in the order of their names; empty at the end. Raises StorageDamaged."""
+        """Return the next checkpoints in name order, or an empty list at the end. Raises StorageDamaged."""
         return self._records.scan_all(generation, after, bytes_max)
 
     def read_history(self, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
-        """The next rows that are `lacking`, the last name that was read, and how many bytes were read. An empty name means that
-        nothing follows. Raises StorageDamaged.
+        """Return the next rows that a peer is missing, the last name that was read, and the number of bytes read.
 
-        Later rows come too if histories were cut there. They tell that what is lacking, and what was before it, is deleted. The
-        row before those of a document also comes: if the archive gave it back while the other replica was away, it lacks that.
-        So does every erasure: when the other replica asked for its entry, only the archive may have had it.
+        An empty name means that no rows follow. Raises StorageDamaged. Three kinds of rows outside the requested range are
+        included:
+
+        - A later row at which a history was truncated, which shows that the requested rows and all earlier ones are deleted.
+        - The row just before a document's requested rows, which the peer is missing if it was offline when the row was restored
+          from the archive.
+        - Every erasure, which may have existed only in the archive when the peer requested its entry.
         """
         looked_at = self._history.scan_all(lacking.after, bytes_max)
         rows: list[Piece] = []
@@ -277,20 +288,20 @@ class StoredShard:
             if index <= lacking.last or is_cut(row):
                 rows.append(piece)
         if before is not None:
-            rows.append(before)  # what follows is read next
+            rows.append(before)  # the rows that follow it are in the next chunk
         read_bytes = sum(len(name) + len(body) for name, body in looked_at)
         return rows, looked_at[-1][0] if looked_at else b"", read_bytes
 
     # -- receiving ---------------------------------------------------------------------------------------------------
 
     def begin(self, point: LogIndex, turn: ReadyBuilder) -> None:
-        """Start an empty generation for a snapshot that stands at `point`. Erases what an earlier transfer left."""
+        """Start an empty generation for a snapshot at `point`, erasing the remains of any earlier transfer."""
         generation = self._cache.generation + 1
         self._records.drop_generation(turn.batch, generation)
         self._note(Partial(generation, point, point, b""), turn.batch)
 
     def lower(self, point: LogIndex, turn: ReadyBuilder) -> None:
-        """Replay must begin at `point` if that is earlier, because the sender of the remaining records stands only there."""
+        """Lower the replay point to `point`, because the sender of the remaining checkpoints guarantees only that index."""
         assert self.partial is not None, "a generation was begun"
         if point < self.partial.point:
             self._note(msgspec.structs.replace(self.partial, point=point), turn.batch)
@@ -298,10 +309,11 @@ class StoredShard:
     def write(
         self, pieces: list[Piece], through: LogIndex, turn: ReadyBuilder, interval_end: int = 0, doubted: bool = False
     ) -> None:
-        """Add the next records. Raises InvalidName, and changes nothing, if a name is not a document's or not in order.
+        """Store the next checkpoints. Raises InvalidName, without changing anything, if a name is invalid or out of order.
 
-        through: what the sender has applied. After a restart its records can have later entries. interval_end: of the
-        sender's shard; 0 if that is unknown. doubted: whether the sender's records may be wrong.
+        through: the sender's applied index. After a restart, its checkpoints can include later entries.
+        interval_end: the end of the hash range of the sender's shard, or 0 if it is unknown.
+        doubted: whether the sender's checkpoints may be wrong.
         """
         partial = self.partial
         assert partial is not None, "a generation was begun"
@@ -312,9 +324,9 @@ class StoredShard:
         for name, body in pieces:
             document = keys.document_of(name)
             if not self._cache.owns(document.space, document.key):
-                continue  # the sender has not applied a split yet, and nothing would clear this record away
+                continue  # the sender has not applied a split yet, and nothing would clean up this checkpoint
             self._records.put_named(turn.batch, partial.generation, name, body)
-            with suppress(StorageDamaged):  # whoever uses the record is told
+            with suppress(StorageDamaged):  # a later use of the checkpoint reports the corruption
                 head = decode_head(body)
                 through = max(through, LogIndex(head.applied_through))
                 if head.alive:
@@ -328,7 +340,7 @@ class StoredShard:
         self._note(Partial(partial.generation, partial.point, through, after, interval_end, doubted), turn.batch)
 
     def note_damage(self, what: str, batch: Batch) -> None:
-        """Store why the live generation is damaged, so that it is known after a restart. Empty: it is not damaged any more."""
+        """Store why the live generation is damaged, so that this survives a restart. An empty reason clears the mark."""
         self.damaged = what
         self._records.put_transfer_note(batch, keys.SHARD_DAMAGED, what.encode() if what else None)
 
@@ -341,8 +353,10 @@ class StoredShard:
     def switch(
         self, meta: SnapshotMeta, metadata: ShardMetadata, *, applied: LogIndex, resets_log: bool, turn: ReadyBuilder
     ) -> None:
-        """Make the received generation the live one. If the log does not reach the snapshot, the same batch resets it. The
-        history between `applied`, the last entry that this replica applied, and the newest entry in a record is lacking now.
+        """Make the received generation the live one. If the log does not reach the snapshot, the same batch resets it.
+
+        The history between `applied`, this replica's applied index, and the latest entry in any checkpoint is marked as
+        missing.
         """
         partial = self.partial
         assert partial is not None, "a generation was received"
@@ -358,7 +372,9 @@ class StoredShard:
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:
-        """Add history, and note that everything up to the name `after` has arrived. Raises InvalidName, and changes nothing."""
+        """Store received history rows, and record progress up to the name `after`. Raises InvalidName without changing
+        anything.
+        """
         assert self.lacking is not None, "history was asked for"
         for name, _ in pieces:
             keys.check_history_name(name)
@@ -367,12 +383,12 @@ class StoredShard:
             document = keys.history_document_of(name)
             if document != last:
                 last, erased, begun = document, LogIndex(0), True
-                with suppress(StorageDamaged):  # whoever reads that history is told
+                with suppress(StorageDamaged):  # a later read of that history reports the corruption
                     erased = erased_through(self._history, document)
                     begun = self._history.first(document) is not None
             if row_index(_row_of(body)) <= self.lacking.first:
                 if begun and not (row_index(_row_of(body)) > erased and is_erasure(_row_of(body))):
-                    continue  # the usual case: it is here
+                    continue  # the common case: this replica already has the row
                 body = body[: keys.HISTORY_COUNT_BYTES] + as_first(_row_of(body))
             # The sender may not have applied a split or an erasure yet.
             if self._cache.owns(document.space, document.key) and row_index(_row_of(body)) >= erased:
@@ -387,8 +403,10 @@ class StoredShard:
         self._note_lacking(msgspec.structs.replace(self.lacking, after=after), turn.batch)
 
     def _name_code(self, body: bytes, batch: Batch) -> None:
-        """Have the code of a history row fetched. A replay needs it, and no record or timeline may name it any more."""
-        with suppress(StorageDamaged):  # whoever reads that history is told
+        """Request the code that a history row refers to. Replay needs it, even if no checkpoint or deployment still refers to
+        it.
+        """
+        with suppress(StorageDamaged):  # a later read of that history reports the corruption
             row = decode_first_row(body)
             codes = [command.code_hash for command in row.commands]
             codes += [head.code_hash for head in map(decode_head, filter(None, (row.record, row.later))) if head.alive]
@@ -396,32 +414,36 @@ class StoredShard:
                 self._programs.name_code(code_hash, batch)
 
     def replace_history(self, document: DocumentId, isolation: Isolation, applied: LogIndex, batch: Batch) -> None:
-        """Delete a document's history from the entry of an isolated command on, and have it fetched from other replicas."""
+        """Delete a document's history from an isolated command's entry onward, and mark it to be fetched from peers."""
         epoch, index = isolation.before
         self._history.cut(batch, document, epoch, index + 1)
         self._lack(LogIndex(isolation.index - 1), applied, 0, batch)
 
     def lack_next(self, turn: ReadyBuilder) -> None:
-        """Lack one more entry, which only the shard's other replicas have. So all of the history must come from them."""
+        """Extend the missing range by an entry that only the shard's other replicas have, so that all history must come from
+        them.
+        """
         assert self.lacking is not None, "some is lacking"
         self._lack(self.lacking.first, LogIndex(self.lacking.last + 1), self.lacking.until_ms, turn.batch)
 
     def lack_only(self, first: LogIndex, last: LogIndex, turn: ReadyBuilder) -> None:
-        """The history of all entries but first < index <= last was handed over. Replicas that lack it can get it here now."""
+        """Narrow the missing range to (first, last], because the rest was handed over. This replica can now serve the rest."""
         assert self.lacking is not None, "some is lacking"
         first, last = max(first, self.lacking.first), min(last, self.lacking.last)
         self._note_lacking(msgspec.structs.replace(self.lacking, first=first, last=last) if first < last else None, turn.batch)
 
     def history_complete(self, turn: ReadyBuilder) -> None:
-        """All history that other replicas have is here."""
+        """Record that this replica has all the history that its peers have."""
         self._note_lacking(None, turn.batch)
 
     def lacks_only_older(self, before_ms: float) -> bool:
-        """Whether all history that is lacking is older than this."""
+        """Whether all missing history is older than `before_ms`."""
         return self.lacking is not None and 0 < self.lacking.until_ms < before_ms
 
     def _lack(self, first: LogIndex, last: LogIndex, until_ms: int, batch: Batch) -> None:
-        """Note lacking history. It is merged with what was lacking before, so rows that arrived already are fetched again."""
+        """Mark a range of history as missing. It is merged with any earlier range, so rows that already arrived are fetched
+        again.
+        """
         before = self.lacking
         if before is not None:
             first, last = min(first, before.first), max(last, before.last)
@@ -440,7 +462,9 @@ class StoredShard:
         self._records.put_transfer_note(batch, keys.SHARD_LACKING, body)
 
     def _load_partial(self) -> Partial | None:
-        """None if the note cannot be read, or is not about the next generation: then the transfer starts again."""
+        """Load a snapshot's progress. Return None, which restarts the transfer, if it is unreadable or not for the next
+        generation.
+        """
         try:
             body = self._records.transfer_note(keys.SHARD_PARTIAL)
             partial = None if body is None else msgspec.msgpack.decode(body, type=Partial)
@@ -456,7 +480,7 @@ class StoredShard:
         return "" if body is None else body.decode(errors="replace")
 
     def _load_lacking(self) -> Lacking | None:
-        """If the note cannot be read, all history from before the log is fetched."""
+        """Load the range of missing history. If it is unreadable, all history from before the start of the log is fetched."""
         try:
             body = self._records.transfer_note(keys.SHARD_LACKING)
             return None if body is None else msgspec.msgpack.decode(body, type=Lacking)
@@ -473,8 +497,9 @@ def found_stored(
     history_last: LogIndex,
     batch: Batch,
 ) -> None:
-    """Write the first state of a new shard's replica. Its records are stored already, and its history up to `history_last`
-    follows.
+    """Write the initial state of a child shard's replica.
+
+    Its checkpoints are already stored, and its history up to `history_last` arrives later.
     """
     found_log(shard, hard_state, meta, batch)
     metadata, lacking = ShardMetadata(now_ms), Lacking(LogIndex(0), history_last, b"", now_ms)
@@ -482,14 +507,14 @@ def found_stored(
 
 
 def erase_stored(shard: ShardId, batch: Batch) -> None:
-    """Erase everything that is stored of a shard, readable or not, because this node has no replica of it any more."""
+    """Erase all stored data of a shard, readable or not, because this node no longer hosts a replica of it."""
     erase_log(shard, batch)
     erase_records(shard, batch)
     erase_history(shard, batch)
 
 
 def _row_of(body: bytes) -> bytes:
-    """A stored history row without the count of commands in front of it."""
+    """Return a stored history row without its leading command count."""
     return body[keys.HISTORY_COUNT_BYTES :]
 
 
