@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class AdminServiceStub:
-    """Operating a cluster.
+    """The service that operators use to inspect and manage a cluster.
     """
 
     def __init__(self, channel):
@@ -333,271 +333,280 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """Operating a cluster.
+    """The service that operators use to inspect and manage a cluster.
     """
 
     def GetStatus(self, request, context):
-        """Gives the health of the cluster in one answer.
+        """Returns a summary of the cluster's health.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListNodes(self, request, context):
-        """Lists the nodes, the dead ones too until they are removed.
+        """Lists the nodes of the cluster, including dead nodes that have not been removed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetDiagnostics(self, request, context):
-        """Gives what a support bundle has of this node: settings, recent lines of its log, and errors. No secrets, and no contents.
+        """Returns this node's part of a support bundle: its settings, recent log lines and errors. The response contains no secrets and
+        no document contents.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetCounters(self, request, context):
-        """Gives what a node has counted since it started: of this node. Rates are the difference of two answers.
+        """Returns the node's cumulative counters since it started. To compute a rate, subtract two responses. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExplainNode(self, request, context):
-        """Tells why the asked node takes a node for alive, suspect or dead: who accused it, when, and which ways reach it. Others may
-        see it differently: ask each. NOT_FOUND (reason UNKNOWN_NODE) for who the asked node has not met.
+        """Explains why the serving node considers another node alive, suspect or dead: which nodes suspected it, when, and which
+        network paths reach it. Each node has its own view, so query every node to compare them. Returns NOT_FOUND (reason
+        UNKNOWN_NODE) if the serving node has never seen that node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeStanding(self, request, context):
-        """Says what the cluster wants of a node, unless that is blocked: then the blockers are in the answer and nothing changed. A node
-        that is to leave is removed, for good, as soon as it holds nothing. NOT_FOUND (reason UNKNOWN_NODE), FAILED_PRECONDITION
-        (reason NODE_REMOVED), ABORTED (reason STALE_REGISTRY) when the nodes changed meanwhile: ask again.
+        """Sets the membership state of a node. If the change is blocked, nothing changes and the response lists the blockers. A
+        decommissioning node is removed permanently as soon as it has no replicas. Returns NOT_FOUND (reason UNKNOWN_NODE),
+        FAILED_PRECONDITION (reason NODE_REMOVED), or ABORTED (reason STALE_REGISTRY) if the membership changed concurrently. Retry
+        after ABORTED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetMaintenance(self, request, context):
-        """Lets people work on a node: until it ends, by itself or by another call, the node leads nothing and nothing is rebuilt for
-        its sake. If a shard would lose its majority without it, the blockers are in the answer and nothing changed. NOT_FOUND
-        (reason UNKNOWN_NODE), FAILED_PRECONDITION (reason UNDER_MAINTENANCE) while another node is, UNAVAILABLE while replicas
-        catch up or have not reported: ask again.
+        """Starts or ends maintenance on a node. Until maintenance expires or another call ends it, the node leads no shards and its
+        replicas are not rebuilt elsewhere. If a shard would lose its quorum without the node, nothing changes and the response lists
+        the blockers. Returns NOT_FOUND (reason UNKNOWN_NODE), FAILED_PRECONDITION (reason UNDER_MAINTENANCE) if another node is
+        under maintenance, or UNAVAILABLE while replicas are catching up or have not reported. Retry after UNAVAILABLE.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListShards(self, request, context):
-        """Lists the shards with their replicas.
+        """Lists the shards and their replicas.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetShardConfiguration(self, request, context):
-        """Shows who votes in a shard, who learns, and how far each is: of this node; progress is known to the leader only.
-        NOT_FOUND (reason UNKNOWN_SHARD) for a shard that there is not.
+        """Returns a shard's voters and learners and their replication progress. Only the leader knows the progress. Node-local. Returns
+        NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MoveReplica(self, request, context):
-        """Takes one step of moving a replica from one node to another, at the shard's leader, and says what it did or waits for.
-        Call it again until it is done: every call looks at where things stand, so that a move goes on wherever it was left, at
-        whichever leader. Calling it after the end changes nothing. NOT_FOUND (reasons UNKNOWN_SHARD, UNKNOWN_NODE),
-        FAILED_PRECONDITION (reason INVALID_MOVE) when the replicas do not stand as the move says, and (reason NODE_DOWN) before a
-        first step to a node that looks dead.
+        """Performs the next step of moving a replica from one node to another, and reports what it did or is waiting for. Forwarded to
+        the shard leader. Repeat the call until `done` is true. Each call starts from the current configuration, so a move can resume
+        at any stage and under any leader. A call after completion has no effect. Returns NOT_FOUND (reasons UNKNOWN_SHARD,
+        UNKNOWN_NODE), or FAILED_PRECONDITION with reason INVALID_MOVE if the current replicas do not match the request, or with
+        reason NODE_DOWN if the move has not begun and the target node appears to be dead.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeader(self, request, context):
-        """Hands a shard's leadership to another voter, at the shard's leader. Returns when it is over, one way or the other.
-        FAILED_PRECONDITION (reason INVALID_MOVE) when the node has no vote there, and (reason NODE_DOWN) when it looks dead.
+        """Transfers a shard's leadership to another voter, and returns when the transfer has succeeded or failed. Forwarded to the
+        shard leader. Returns FAILED_PRECONDITION with reason INVALID_MOVE if the target is not a voter of the shard, or with reason
+        NODE_DOWN if it appears to be dead.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SplitShard(self, request, context):
-        """Plans that a shard is divided in two, and says how far that is. The shard's leader carries the plan out, whoever that is by
-        then; call it again with the same `at` until `divided`: that changes nothing. Without `at` the shard's leader says where the
-        middle is of what the shard holds. NOT_FOUND (reason UNKNOWN_SHARD), FAILED_PRECONDITION (reason INVALID_SPLIT) when the shard
-        cannot be divided there, or is being divided elsewhere already.
+        """Schedules the split of a shard into two, and reports the progress. The shard's current leader performs the split. The call is
+        idempotent: repeat it with the same `at` until `divided` is true. If `at` is unset, the leader chooses the midpoint of the
+        shard's data. Returns NOT_FOUND (reason UNKNOWN_SHARD), or FAILED_PRECONDITION (reason INVALID_SPLIT) if the shard cannot be
+        split at that hash or is already being split at another.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SurveyReplicas(self, request, context):
-        """Says what this node holds of every shard, and which of the nodes that are said to be lost it hears: what a recovery of shards
-        without a quorum is planned from. Changes nothing.
+        """Reports the state of all replicas on this node, and which of the supposedly lost nodes it can still reach. A quorum recovery
+        is planned from these reports. Read-only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def VerifyReplica(self, request, context):
-        """Reads the next part of a replica that a recovery is to continue from. If it finds damage, the replica stops as it does after
-        any such read, and later surveys report that.
+        """Checks the next chunk of a recovery's source replica for corruption. If the check finds corruption, the replica stops, as it
+        does after any corrupt read, and later surveys report it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BarNodes(self, request, context):
-        """Has this node take nothing from some nodes any more, for ever: the first step of a recovery, and there is no way back from
-        it. Refused while this node hears one of them.
+        """Permanently fences the given nodes: this node rejects all further messages from them. This is the first step of a quorum
+        recovery, and it is irreversible. Fails if this node can still reach one of them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RecordRecovery(self, request, context):
-        """Has the system shard remove lost nodes for ever, and keep who recovered what, from which replicas, and why.
+        """Permanently removes the lost nodes from the cluster metadata, and records who recovered which shards, from which replicas,
+        and why.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InstallCode(self, request, context):
-        """Stores code from the cluster's archive on this node, before a recovery gives it documents or entries that need that code.
-        Answered when it is durable. Refused unless nodes are barred here.
+        """Stores a bundle from the cluster's archive on this node, before a recovery installs documents or entries that need it.
+        Returns when the bundle is durable. Fails unless this node has fenced other nodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InstallArchived(self, request, context):
-        """Replaces this node's replica of a shard that has lost its majority by a base from the cluster's archive, or creates one from
-        it. Refused unless the nodes that are barred here leave the shard no majority.
+        """Replaces or creates this node's replica of a shard that has lost its quorum, using a base backup from the cluster's archive.
+        Fails unless the shard has no quorum without the nodes that this node has fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AppendArchived(self, request, context):
-        """Appends entries from the cluster's archive to this node's replica of a shard that has lost its majority. Answered when they are
-        durable. Refused unless the nodes that are barred here leave the shard no majority.
+        """Appends entries from the cluster's archive to this node's replica of a shard that has lost its quorum. Returns when the
+        entries are durable. Fails unless the shard has no quorum without the nodes that this node has fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RecoverShard(self, request, context):
-        """Makes this node's replica of a shard the only voter, without the majority that is lost. Answered when it serves; what only the
-        lost replicas had is gone then. Refused unless the nodes that are barred here leave the shard no majority.
+        """Makes this node's replica the only voter of a shard that has lost its quorum, and returns when the replica serves requests.
+        Entries that only the lost replicas had are lost. Fails unless the shard has no quorum without the nodes that this node has
+        fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListRecoveries(self, request, context):
-        """Lists the recoveries that the system shard has kept.
+        """Lists the quorum recoveries that are recorded in the cluster metadata.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExplainPlacement(self, request, context):
-        """Tells what the placement of replicas does now, and why; for each shard that is not as it should be, what happens to it or what
-        blocks it. Answered by whoever leads shard 0. NOT_FOUND (reason UNKNOWN_SHARD) for a shard that there is not.
+        """Explains what replica placement is doing and why. For each shard that is not in its desired state, it reports the action in
+        progress or what blocks it. Served by the leader of shard 0. Returns NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not
+        exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def FreezePlacement(self, request, context):
-        """Lets shards stand still, or move again: all of them, or one. What was begun stays where it is. NOT_FOUND (reason UNKNOWN_SHARD).
+        """Pauses or resumes replica placement for one shard or for all shards. A move in progress pauses at its current stage. Returns
+        NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseAlarms(self, request, context):
-        """Lets alarms ring and asks be handed out in a cluster that was restored from an archive: until then both are held back. Another
-        call changes the rate. INVALID_ARGUMENT (reason INVALID_REQUEST) in a cluster that was not restored.
+        """Resumes alarms and the dispatch of asks in a cluster that was restored from an archive. Both are suspended until this call.
+        Call it again to change the rate. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the cluster was not restored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def FinishUpgrade(self, request, context):
-        """Switches the cluster to the rules of the answering node's release; nodes of older releases are refused from then on.
-        INVALID_ARGUMENT (reason INVALID_REQUEST) while such a node is connected.
+        """Finalizes a rolling upgrade: the cluster switches to the behavior of the serving node's release, and rejects nodes of older
+        releases from then on. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) while such a node is connected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetDocumentSpeed(self, request, context):
-        """Lets the time of documents pass more slowly at the answering node while it is ahead of the clocks, so that it is right sooner.
-        The node forgets it when the time is right, and when it is started again. INVALID_ARGUMENT (reason INVALID_REQUEST) for a speed
-        out of range.
+        """Slows down document time (the time that handlers see) on the serving node while it is ahead of the wall clocks, so that the
+        two converge sooner. The speed is reset when they converge or the node restarts. Returns INVALID_ARGUMENT (reason
+        INVALID_REQUEST) if the speed is out of range.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Where(self, request, context):
-        """Tells which shard and nodes hold a document, whether it exists or not.
+        """Returns the shard and the nodes that own a document's address. The document does not have to exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeploySpace(self, request, context):
-        """Deploys code: makes a space or switches it to a new version. INVALID_ARGUMENT (reason INVALID_BUNDLE) with all findings.
+        """Deploys code, which creates a space or switches it to a new version. If the code is invalid, returns INVALID_ARGUMENT (reason
+        INVALID_BUNDLE) with all problems found.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RollbackSpace(self, request, context):
-        """Withdraws the newest code of a space and deploys the one before it again.
+        """Withdraws the latest deployment of a space and redeploys the previous code.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RetryUpgrades(self, request, context):
-        """Lets documents whose upgrade failed be tried again at their next touch.
+        """Allows documents whose upgrade failed to retry it the next time they are used.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def FundSpace(self, request, context):
-        """Pays for what a space uses: it takes no writes once its balance is used up, and goes on when there is more. A space that was
-        never paid for has no limit. NOT_FOUND (reason UNKNOWN_SPACE).
+        """Adds steps to the balance (prepaid quota) of a space. A space rejects writes while its balance is exhausted. A space that has
+        never been funded has no limit. Returns NOT_FOUND (reason UNKNOWN_SPACE) if the space does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetUsage(self, request, context):
-        """Tells what a space has used: in the shards that this node led, since it started. Also tells the balance of the space.
+        """Returns the balance of a space, and its usage in the shards that this node has led since it started.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConfigureSpace(self, request, context):
-        """Changes settings of a space. Either all or none: INVALID_ARGUMENT (reason INVALID_SETTING, with `setting` and `legal` in its
-        details). NOT_FOUND (reason UNKNOWN_SPACE).
+        """Atomically changes settings of a space. Returns INVALID_ARGUMENT (reason INVALID_SETTING, with `setting` and `legal` in the
+        details) if any setting is invalid, or NOT_FOUND (reason UNKNOWN_SPACE) if the space does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetSpaceSettings(self, request, context):
-        """Tells which settings a space can have, which it has, and who changed them.
+        """Returns the available settings of a space, their current values and their change history.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -611,183 +620,190 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetSpace(self, request, context):
-        """Shows one space: its versions and the schema of its code.
+        """Returns a space with its deployments and the schema of its code.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetBundle(self, request, context):
-        """Gives the code with this hash: of this node.
+        """Returns the bundle with the given hash. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSpaceErrors(self, request, context):
-        """Lists recent failures of a space's code, newest first, with their tracebacks: of this node.
+        """Lists recent failures of a space's code with their tracebacks, newest first. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadHistory(self, request, context):
-        """Reads a document's history, the commands that made its state: of this node. OUT_OF_RANGE (reason HISTORY_TRIMMED) below the earliest.
+        """Reads a document's history: the commands that produced its state. Node-local. Returns OUT_OF_RANGE (reason HISTORY_TRIMMED)
+        for an index below the earliest retained one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InspectDocument(self, request, context):
-        """Shows a replica's record of a document: of this node.
+        """Returns one replica's checkpoint of a document. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RepairDocument(self, request, context):
-        """Changes a document's state by a patch, as one command of its log: who ordered it and why stay in the history, its viewers are
-        told of it, and no code of the document is asked. The caller is who orders it. Either everything is done or nothing: then
-        INVALID_ARGUMENT (reasons INVALID_PATCH, which names the operation, TOO_LARGE, INVALID_REQUEST), ABORTED (reason
-        POSITION_MOVED, with `current` in its details), NOT_FOUND, or FAILED_PRECONDITION (reason DOCUMENT_FROZEN) for a document whose
-        replicas differ. Where the answer is lost, `expected` makes it safe to call again.
+        """Atomically applies a patch to a document's state as one command, without running any of the document's code. The history
+        records the caller and the reason, and viewers receive the change. If the response is lost, `expected` makes a retry safe.
+        Returns INVALID_ARGUMENT (reasons INVALID_PATCH, which identifies the operation, TOO_LARGE, INVALID_REQUEST), ABORTED (reason
+        POSITION_MOVED, with `current` in the details), NOT_FOUND, or FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's
+        replicas have diverged.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ThawDocument(self, request, context):
-        """Lets a document whose replicas differ, and that no majority decides, take commands again: one replica's record becomes the
-        document on all of them, by one command of its log. It goes on in a later epoch; viewers get it whole, and what the others had
-        is gone. INVALID_ARGUMENT (reasons INVALID_REQUEST, when it is not frozen or the record is none, TOO_LARGE above 2 MiB).
+        """Unfreezes a document whose replicas have diverged with no majority. One command installs the chosen replica's checkpoint on
+        all replicas and discards their previous state. The document continues in a later epoch, and viewers receive a full view.
+        Returns INVALID_ARGUMENT with reason INVALID_REQUEST if the document is not frozen or the checkpoint is invalid, or with
+        reason TOO_LARGE above 2 MiB.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ForkDocument(self, request, context):
-        """Makes a document that begins as another one was, by one command of its log. Neither its constructor nor its gate is asked, and
-        nothing is armed in it. ALREADY_EXISTS for a key that is taken, INVALID_ARGUMENT (reasons INVALID_REQUEST, also when the code was
-        never deployed to the space, TOO_LARGE above 2 MiB).
+        """Creates a document from a past state of another document, as one command. The constructor and the gate do not run, and no
+        alarms or asks are activated. Returns ALREADY_EXISTS if the key is in use, or INVALID_ARGUMENT with reason INVALID_REQUEST
+        (for example, if the code was never deployed to the space) or with reason TOO_LARGE above 2 MiB.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EraseDocument(self, request, context):
-        """Erases a document, or only its past, so that no replica keeps anything of it but who ordered this and why. A document that was
-        deleted before can be erased, too. NOT_FOUND if there never was one, FAILED_PRECONDITION (reason DOCUMENT_FROZEN) for one whose
-        replicas differ, INVALID_ARGUMENT (reason INVALID_REQUEST) while nodes of release 0.1 may take part. Safe to call again.
+        """Erases a document, or only its history, from all replicas. Only the caller's identity and the reason are retained. The call
+        is idempotent and also works on deleted documents. Returns NOT_FOUND if the document never existed, FAILED_PRECONDITION
+        (reason DOCUMENT_FROZEN) if its replicas have diverged, or INVALID_ARGUMENT (reason INVALID_REQUEST) while the cluster may
+        contain nodes of release 0.1.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListHalted(self, request, context):
-        """Lists the shards whose apply has halted: of this node.
+        """Lists the replicas that have stopped applying their log. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDivergences(self, request, context):
-        """Lists the documents whose replicas were found to differ, those that are not settled first: of this node.
+        """Lists the documents whose replicas have diverged, unresolved ones first. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PoisonCommand(self, request, context):
-        """Isolates one command that ends nodes: it answers POISONED everywhere and its document is frozen. Audited.
+        """Isolates a poison command that crashes nodes. Every replica skips the command with the result POISONED, and its document is
+        frozen. The call is audited.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Checkpoint(self, request, context):
-        """Writes the records of all dirty documents, so that the log can be truncated: of this node.
+        """Writes checkpoints of all dirty documents so that the log can be truncated. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CauseFault(self, request, context):
-        """Lets a node fail for a while, for chaos tests of a staging cluster: this one. It does so by itself, and so the fault ends by
-        itself. INVALID_ARGUMENT (reason INVALID_REQUEST) if its setting `chaos` does not allow it, and above 30 seconds.
+        """Injects a temporary fault into this node, for chaos tests of a staging cluster. The node ends the fault itself, so no second
+        call is needed. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the node's `chaos` setting does not allow the fault, or
+        if the duration exceeds 30 seconds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddAuthority(self, request, context):
-        """Lets the cluster sign tokens for the users of an authority, as `staff` is that of alice@staff, or takes those of an OpenID Connect
-        issuer for them. INVALID_ARGUMENT (reason INVALID_REQUEST) in a plain cluster, as for all methods below.
+        """Registers an authority (identity provider), such as `staff` in alice@staff. Either the cluster signs the tokens of its users,
+        or it accepts tokens from an OpenID Connect issuer. In a plain cluster, this method and all following methods return
+        INVALID_ARGUMENT (reason INVALID_REQUEST).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveAuthority(self, request, context):
-        """Lets nobody in any more for whom an authority vouches, ends their streams within a second, and takes their roles away.
+        """Removes an authority. Its users can no longer authenticate, their streams close within one second, and their roles are
+        revoked.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateToken(self, request, context):
-        """Signs a token, by which a user proves who it is.
+        """Issues a signed token with which a user authenticates.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RevokeTokens(self, request, context):
-        """Lets no token count any more that a user has now, and ends the streams of that user within a second.
+        """Revokes all existing tokens of a user, and closes the user's streams within one second.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GrantRole(self, request, context):
-        """Gives a role to a user.
+        """Grants a role to a user.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RevokeRole(self, request, context):
-        """Takes a role away.
+        """Revokes a role from a user.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListAccess(self, request, context):
-        """Lists who may do what, and what was changed lately.
+        """Lists the authorities, role grants, open invitations and recent access changes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateInvitation(self, request, context):
-        """Lets one new node join the cluster.
+        """Creates an invitation: a single-use token with which a new node joins the cluster.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RotateSecrets(self, request, context):
-        """Replaces all secrets that the nodes share. Nodes give the new ones to each other: GetStatus says which a node has. Clients go on
-        with their tokens and the certificate that they know until the time in the answer.
+        """Rotates all secrets that the nodes share. The nodes distribute the new secrets among themselves, and GetStatus reports which
+        secrets a node has. Existing client tokens and the previous CA certificate remain valid until the time in the response.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DistrustNode(self, request, context):
-        """Shuts out a node that was stolen, and replaces all secrets in the same decision. Tokens that the cluster has signed before, the
-        certificate that clients know, and open invitations do not count any more. The replicas of the node move to others. Fails if a
-        shard had no majority without it.
+        """Atomically fences a compromised node and rotates all secrets. This invalidates all tokens that the cluster has signed, the CA
+        certificate that clients have, and all open invitations. The node's replicas move to other nodes. Fails if a shard would lose
+        its quorum without the node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1100,7 +1116,7 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """Operating a cluster.
+    """The service that operators use to inspect and manage a cluster.
     """
 
     @staticmethod

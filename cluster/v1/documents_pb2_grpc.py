@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class DocumentServiceStub:
-    """Documents for everybody: create, send, read, delete, list, watch.
+    """The service that clients use to create, send messages to, read, watch, list and delete documents.
     """
 
     def __init__(self, channel):
@@ -113,125 +113,129 @@ class DocumentServiceStub:
 
 
 class DocumentServiceServicer:
-    """Documents for everybody: create, send, read, delete, list, watch.
+    """The service that clients use to create, send messages to, read, watch, list and delete documents.
     """
 
     def Create(self, request, context):
-        """Creates a document by running its construct handler. ALREADY_EXISTS if the key is taken.
+        """Creates a document by running its constructor. Returns ALREADY_EXISTS if the key is in use.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Send(self, request, context):
-        """Sends one message to a document; returns when it is committed and its handler has answered. Some classes create the document
-        for whoever first sends to, reads or watches a key that never existed.
+        """Sends one message to a document, and returns when the message is committed and its handler has run. Some document types
+        create a document automatically on the first send, read or watch of a key that has never existed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Read(self, request, context):
-        """Reads what the caller may see of a document.
+        """Returns the caller's view of a document.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadBlob(self, request, context):
-        """Reads the bytes of a blob that the caller's view of a document shows. NOT_FOUND with reason UNKNOWN_BLOB when it shows no blob
-        of that hash, whether the document has one or not.
+        """Returns the contents of a blob that appears in the caller's view of a document. Returns NOT_FOUND (reason UNKNOWN_BLOB) if
+        the view has no blob with that hash, even if the document contains one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """Deletes a document. Its key can be created again, in a later epoch.
+        """Deletes a document. The key can be created again, which starts a later epoch.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """Lists the documents of a space by key, one page at a time. PERMISSION_DENIED if its keys are not for the caller.
+        """Lists the documents of a space, one page at a time. Returns PERMISSION_DENIED if the caller may not list the space's keys.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Aggregate(self, request, context):
-        """Asks for an aggregate over all documents of a space. The answer has every write that was acknowledged before; each document is
-        counted at one position. INVALID_REQUEST if the space has no such aggregate, PERMISSION_DENIED if its gate says no.
+        """Evaluates an aggregate over all documents of a space. The result reflects every write that was acknowledged before the call,
+        and includes each document at a single position. Fails with INVALID_REQUEST if the space has no such aggregate, or with
+        PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Find(self, request, context):
-        """Lists documents of a space in the order of an index, one page at a time. Each page is a read of its own, and has every write
-        that was acknowledged before it. INVALID_REQUEST if there is no such index or the page does not fit it, PERMISSION_DENIED if
-        the gate of its aggregate says no.
+        """Lists the documents of a space in index order, one page at a time. Each page is a separate read that reflects every write
+        acknowledged before it. Fails with INVALID_REQUEST if the index does not exist or the page specification does not match it,
+        or with PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Feed(self, request, context):
-        """Follows what all documents of a space export to an aggregate. First come all documents that take part, then each one again soon
-        after it has changed. Of several quick changes some may be left out, the last one never. A change may come twice. Each document's
-        changes are in order; between documents there is no order. INVALID_REQUEST if there is no such aggregate or `after` is not its
-        token, PERMISSION_DENIED if its gate says no.
+        """Returns the next changes to the values that the documents of a space export to an aggregate. The feed first returns every
+        participating document, and then returns each document again shortly after it changes. Delivery is at least once. Rapid
+        changes may be coalesced, but the latest value is always delivered. Changes are ordered within a document, but not across
+        documents. Fails with INVALID_REQUEST if the aggregate does not exist or `after` is not one of its tokens, or with
+        PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """Follows one document: a whole view first (or the changes since `resume_after`), then deltas as they are committed.
+        """Subscribes to one document. The stream starts with a full view, or with the changes since `resume_after`, and then delivers
+        deltas as commands are committed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Session(self, request_iterator, context):
-        """One conversation about many documents. The client's first frame must carry `open`; it may carry operations too.
-        Operations on one document run in the order of their sequences; between documents there is no order.
-        A delta that contains position p comes before, or in the same frame as, the reply at p.
+        """Opens a bidirectional stream that multiplexes operations on many documents. The client's first frame must contain `open`, and
+        may also contain operations. Operations on one document execute in sequence order. There is no order across documents. A
+        delta that includes position p arrives before the reply at p, or in the same frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Sessions(self, request_iterator, context):
-        """Sessions of many users over one stream, for applications that act for them. Each is a `Session` with all that it promises, and ends
-        alone. The stream itself needs no proof. When the client ends it, all its sessions end. Only for gateways whose `Opened` says
-        that they take it.
+        """Multiplexes the sessions of many users over one stream, for applications that act on behalf of their users. Each session has
+        the guarantees of `Session` and ends independently. The stream itself requires no credentials. Closing it ends all of its
+        sessions. Available only if the gateway sets `Opened.takes_users`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Answer(self, request, context):
-        """Answers an ask that a document addressed to the caller; returns when the answer is committed and its handler has run.
-        FAILED_PRECONDITION with reason ASK_CLOSED when the ask was answered, ran out of time, or is not the caller's.
+        """Answers an ask that a document addressed to the caller, and returns when the answer is committed and its handler has run.
+        Returns FAILED_PRECONDITION (reason ASK_CLOSED) if the ask was already answered, has expired, or is addressed to another
+        principal.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Refuse(self, request, context):
-        """Ends an ask without an answer, because there will be none; otherwise like `Answer`. The document gets the reason.
-        INVALID_ARGUMENT when the document runs code that was deployed by a release before 0.3.
+        """Declines an ask, which closes it without an answer and passes the reason to the document. In other respects it behaves like
+        `Answer`. Returns INVALID_ARGUMENT if the document runs code that was deployed by a release before 0.3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Work(self, request_iterator, context):
-        """Hands out asks that documents of a space addressed to the caller, under lease, for as long as the stream lasts. The first
-        frame must carry `open`. Each ask is handed out at least once: its id is the key under which work that must not be done
-        twice is to be recorded outside. Answers go through `Answer`, or a session.
+        """Leases to a worker the asks that the documents of a space have addressed to the caller, for as long as the stream is open.
+        The first frame must contain `open`. Each ask is delivered at least once, so use its ID as the idempotency key for external
+        side effects. Send answers with `Answer` or on a session.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -324,7 +328,7 @@ def add_DocumentServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class DocumentService:
-    """Documents for everybody: create, send, read, delete, list, watch.
+    """The service that clients use to create, send messages to, read, watch, list and delete documents.
     """
 
     @staticmethod

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class PeerServiceStub:
-    """Nodes talking to each other.
+    """The service for communication between nodes.
     """
 
     def __init__(self, channel):
@@ -43,11 +43,11 @@ class PeerServiceStub:
 
 
 class PeerServiceServicer:
-    """Nodes talking to each other.
+    """The service for communication between nodes.
     """
 
     def Stream(self, request_iterator, context):
-        """One lane between two nodes. The first frame of each side must be a hello.
+        """Opens a stream for one lane (connection class) between two nodes. The first frame in each direction must be a `Hello`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -70,7 +70,7 @@ def add_PeerServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PeerService:
-    """Nodes talking to each other.
+    """The service for communication between nodes.
     """
 
     @staticmethod
