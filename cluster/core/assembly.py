@@ -119,7 +119,7 @@ class _SystemShardListener:
             self._bundles.put(turn.batch, code_hash, bundle)
             self._programs.missing.discard(code_hash)
         instance.new_bundles.clear()
-        assert self.core is not None, "nothing is applied before the pump is built"
+        assert self.core is not None, "nothing is applied before the node core is built"
         with self.core.containment.node_wide:
             self.core.metadata_sync.take(instance.metadata)
 

@@ -32,9 +32,9 @@ class UnreadableFrames(NamedTuple):
 
 
 _encoder = msgspec.msgpack.Encoder()
-unpack_liveness = of_msgpack(list[LivenessMessage], InvalidRequest, "a liveness frame does not decode")
-unpack_raft = of_msgpack(list[RaftLaneItem], InvalidRequest, "a raft frame does not decode")
-unpack_bulk = of_msgpack(list[BulkLaneItem], InvalidRequest, "a bulk frame does not decode")
+unpack_liveness = of_msgpack(list[LivenessMessage], InvalidRequest, "cannot decode a liveness frame")
+unpack_raft = of_msgpack(list[RaftLaneItem], InvalidRequest, "cannot decode a Raft frame")
+unpack_bulk = of_msgpack(list[BulkLaneItem], InvalidRequest, "cannot decode a bulk frame")
 
 
 def pack_liveness(messages: list[LivenessMessage]) -> bytes:

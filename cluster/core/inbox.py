@@ -398,7 +398,7 @@ class Inbox:
 
 def check_numbers(numbers: Sequence[int], highest: int = NUMBER_MAX) -> None:
     if numbers and (min(numbers) < 0 or max(numbers) > highest):
-        raise InvalidRequest(f"these numbers of a message are 0 to {highest}")
+        raise InvalidRequest(f"numeric fields of a peer message must be between 0 and {highest}")
 
 
 def check_message(item: RaftItem) -> None:
@@ -412,7 +412,7 @@ def check_message(item: RaftItem) -> None:
     elif isinstance(message, SnapshotOffer):
         check_numbers([message.term, message.meta.index, message.meta.term])
         if message.meta.term > message.term:
-            raise InvalidRequest("a snapshot is of its leader's term or an earlier one")
+            raise InvalidRequest("a snapshot's term must not exceed its leader's term")
     else:
         check_numbers(astuple(message))  # the remaining types contain only numbers and flags
 
@@ -429,7 +429,7 @@ def check_abort(item: AbortQuery) -> None:
     check_halt(item.command)
     cause = item.cause
     if cause.limit not in BudgetExceeded.ABORTS or max(len(cause.where), len(cause.source)) > TEXT_CHARACTERS_MAX:
-        raise InvalidRequest("that is no cause of an abort")
+        raise InvalidRequest("the abort cause has an unknown limit or is too long")
 
 
 def check_hold(item: HoldRequest | HoldReply) -> None:
@@ -441,24 +441,24 @@ def check_hold(item: HoldRequest | HoldReply) -> None:
     check_key(hold.key)
     check_numbers([hold.until_ms])
     if not is_blob_hash(hold.hash) or not BLOB_BYTES_MAX < hold.size <= FILE_BYTES_MAX:
-        raise InvalidRequest("a large file has a hash, and a size within bounds")
+        raise InvalidRequest("the hash or size of a large file is invalid")
 
 
 def check_file(item: FileArchived) -> None:
     """Validate the file's hash."""
     if not is_blob_hash(item.hash):
-        raise InvalidRequest("there is no such large file")
+        raise InvalidRequest("the hash of a large file is invalid")
 
 
 def check_part(item: PartRequest | PartReply) -> None:
     """Validate the file's hash and the chunk number."""
     if not is_blob_hash(item.hash) or not 0 <= item.number < part_count(FILE_BYTES_MAX):
-        raise InvalidRequest("there is no such part of a large file")
+        raise InvalidRequest("the hash or chunk number of a large file is invalid")
 
 
 def check_replica(item: AbsentItem | InquiryItem | InviteItem | LostItem | RemovedItem) -> None:
     if not 0 < item.replica <= NUMBER_MAX:
-        raise InvalidRequest(f"ids of replicas are 1 to {NUMBER_MAX}")
+        raise InvalidRequest(f"a replica ID must be between 1 and {NUMBER_MAX}")
 
 
 def check_removed(item: RemovedItem) -> None:
@@ -476,7 +476,7 @@ def check_placed(item: InviteItem | LostItem) -> None:
     else:
         possible = 0 < shard.shard <= SHARD_ID_MAX and 0 <= shard.start < shard.end <= HASH_SPACE
     if not possible or shard.replicas:
-        raise InvalidRequest(f"there is no shard like {shard}")
+        raise InvalidRequest(f"invalid shard descriptor: {shard}")
 
 
 def check_orders(item: OrderItem) -> None:
@@ -491,25 +491,25 @@ def check_report(item: ReportItem) -> None:
         if weight is not None:
             numbers += [weight.end, weight.documents, weight.bytes, weight.load_permille]
             if not (0 <= weight.at < HASH_SPACE and 0 <= weight.load_at < HASH_SPACE):
-                raise InvalidRequest("a shard is halved at a key hash")
+                raise InvalidRequest("a split point must be within the hash space")
         if len(state.lags) != len(state.places):
-            raise InvalidRequest("each member of a shard lacks a number of entries")
+            raise InvalidRequest("a placement report must have one lag value per shard member")
     check_numbers(numbers)
 
 
 def check_forwarded(operation: Operation, shard: int, router: Router) -> None:
     """Check that a gateway could have sent this operation to `shard`. Raises StaleRoute if its shard map may be stale."""
     if operation.kind not in _KINDS:
-        raise InvalidRequest(f"there is no operation of kind {operation.kind}")
+        raise InvalidRequest(f"unknown operation kind {operation.kind}")
     check_space(operation.space)
     if max(operation.sequence, operation.acked_through, operation.epoch, operation.index) > NUMBER_MAX:
-        raise InvalidRequest(f"numbers of an operation are at most {NUMBER_MAX}")
+        raise InvalidRequest(f"numeric fields of an operation must be at most {NUMBER_MAX}")
     if operation.kind in (Kind.LIST, Kind.QUERY, Kind.CONTROL, Kind.WORK):
         return  # these address a whole shard, not a document
     check_key(operation.key)
     if router.shard_of(operation.space, operation.key) != shard:
         raise StaleRoute(
-            f"{operation.space}/{operation.key} is not of shard {shard}",
+            f"{operation.space}/{operation.key} does not belong to shard {shard}",
             shard_map_version=router.map.version,
             split=router.early_split_of(ShardId(shard)),
         )
@@ -523,7 +523,7 @@ def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
         documents = [(mark.space, mark.key, mark.epoch) for mark in item.marks]
         numbers = [item.applied, *[mark.index for mark in item.marks]]
         if len(documents) > DOCUMENTS_COMPARED_MAX:
-            raise InvalidRequest(f"at most {DOCUMENTS_COMPARED_MAX} documents are compared at a time")
+            raise InvalidRequest(f"at most {DOCUMENTS_COMPARED_MAX} documents can be compared at a time")
     elif isinstance(item, EvidenceRequest):
         documents = [(item.space, item.key, item.epoch)]
         numbers = [item.settled, item.first]
@@ -535,14 +535,14 @@ def check_comparison(item: DivergenceItem | HealedItem, router: Router) -> None:
         documents += [(*report.name, epoch) for epoch in {report.next_epoch or 0, *(row[0] for row in item.later_history)}]
         numbers += [number for _, first, count, _ in item.later_history for number in (first, count - 1)]
         if report.shard != item.shard:
-            raise InvalidRequest("a report is on a document of its shard")
+            raise InvalidRequest("a divergence report must belong to the shard of its message")
     elif isinstance(item, HealedItem):
         documents = [(item.space, item.key, 0)]
     for space, key, epoch in documents:
         check_space(space)
         check_key(key)
         if router.shard_of(space, key) != item.shard:
-            raise InvalidRequest(f"{space}/{key} is not of shard {item.shard}")
+            raise InvalidRequest(f"{space}/{key} does not belong to shard {item.shard}")
         if not 0 <= epoch <= EPOCH_MAX:
-            raise InvalidRequest(f"epochs are 0 to {EPOCH_MAX}")
+            raise InvalidRequest(f"an epoch must be between 0 and {EPOCH_MAX}")
     check_numbers(numbers)

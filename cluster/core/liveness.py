@@ -102,13 +102,13 @@ class Fenced(Struct, frozen=True, array_like=True, tag=3):
         """Return the error message for the fenced `node`. `teller` is the peer that sent this message."""
         if self.known_store_id:
             return (
-                f"{teller} knows another data directory under the name {node}: this one must not use its identity; "
+                f"{teller} has a different data directory on record for the name {node}, so this node cannot use that name; "
                 "start it under a new name"
             )
         return (
-            f"node {node} was declared lost for good, as {teller} says, and its shards went on without it; what is only here "
-            "is lost to them: keep the data directory if somebody may want to look, and start anew with an empty one, under "
-            "a new name"
+            f"node {node} was declared permanently lost, according to {teller}, and its shards were recovered without it; "
+            "data that only this node has is no longer in the cluster: keep its data directory if you may need that data, "
+            "and start the node with an empty directory under a new name"
         )
 
 

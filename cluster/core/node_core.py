@@ -781,7 +781,7 @@ class NodeCore:
             return
         for part in self._parts:
             unseen = part.busy or part.deadline_ms < due_ms
-            assert not unseen, f"{type(part).__name__} has work unseen"
+            assert not unseen, f"{type(part).__name__} has work but was not woken"
 
     @property
     def calls_for_turn(self) -> bool:

@@ -246,7 +246,7 @@ def held(engine: Engine, node: NodeId, first_map: ShardMap) -> HeldShards:
         try:
             one = msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Held)
         except msgspec.DecodeError as error:
-            raise StorageDamaged(f"what this node holds cannot be read: {error}") from error
+            raise StorageDamaged(f"the metadata of this node's replicas cannot be read: {error}") from error
         found[one.shard.shard] = one
     return found
 
@@ -272,7 +272,7 @@ def aside(engine: Engine) -> dict[ShardId, Aside]:
     try:
         found = [msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Aside) for key, value in pairs]
     except msgspec.DecodeError as error:
-        raise StorageDamaged(f"the records of this node's reserves cannot be read: {error}") from error
+        raise StorageDamaged(f"the metadata of this node's reserves cannot be read: {error}") from error
     return {each.reserve.shard.shard: each for each in found}
 
 

@@ -26,7 +26,7 @@ def balance_replicas(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
     movable = _Movable(draft, shards)
     while (found := (yield from movable.next())) is not None:
         shard, leaving, joining = found
-        why = f"{leaving} holds {draft.replicas[leaving]} replicas, {joining} {draft.replicas[joining]}"
+        why = f"{leaving} holds {draft.replicas[leaving]} replicas and {joining} holds {draft.replicas[joining]}"
         draft.move(shard, leaving, joining, Cause.REPLICAS, why)
 
 

@@ -107,14 +107,14 @@ class Controller:
         view = draft.view
         rules = self._rules
         if view.settings.frozen:
-            return "everything is frozen: `moot shards thaw` lets replicas move again"
+            return "placement is frozen: run `moot shards thaw` to let replicas move again"
         # Dead nodes that are being decommissioned do not count, so that an operator can confirm that they will not return.
         leaving = {node for node, known in view.nodes.items() if known.standing is Standing.DECOMMISSIONING}
         others = [node for node in view.nodes if node not in leaving or not draft.away(node)]
         away = sorted(node for node in others if draft.away(node))
         if len(away) > rules.away_share_max * len(others):
             names = ", ".join(away)
-            return f"{len(away)} of {len(others)} nodes look dead ({names}): too many to believe it and move anything"
+            return f"{len(away)} of {len(others)} nodes appear dead ({names}): too many to move replicas safely"
         if not self._warm:
             due_ms = view.led_since_ms + rules.warm_up_ms
             if len(draft.known) < rules.warm_up_share * len(view.shards) and draft.now_ms < due_ms:
@@ -151,7 +151,7 @@ class Controller:
 
     def _may_change(self, draft: Draft, shard: ShardId, held: str) -> bool:
         if shard in draft.view.settings.frozen_shards:
-            draft.explain(shard, State.FROZEN, f"it is frozen: `moot shards thaw {shard}` lets its replicas move again")
+            draft.explain(shard, State.FROZEN, f"it is frozen: run `moot shards thaw {shard}` to let its replicas move again")
             return False
         if held:
             draft.explain(shard, State.WAITING, held)
@@ -186,7 +186,7 @@ def _finish_learner(draft: Draft, shard: ShardId) -> None:
         if not leaders.leave_replica(draft, shard, leaving, Cause.REPLICAS, why):
             draft.move(shard, leaving, learner, Cause.REPLICAS, why)
     else:
-        draft.move(shard, learner, None, Cause.LEFT_OVER, "no move needs it")
+        draft.move(shard, learner, None, Cause.LEFT_OVER, "no move needs this learner")
 
 
 def _notes(draft: Draft) -> dict[NodeId, NodeNote]:
@@ -201,13 +201,13 @@ def _notes(draft: Draft) -> dict[NodeId, NodeNote]:
         elif view.standing is Standing.DRAINING:
             why = _remaining(leads[node], "leaderships", unknown)
         elif view.liveness.away:
-            why = "it looks dead"
+            why = "it appears dead"
         elif draft.maintained(node):
             why = "it is under maintenance"
         elif view.full:
             why = "its disk is full"
         elif node in draft.wrong_clocks:
-            why = "its clock is wrong, so it gets no leaderships"
+            why = "its clock is wrong, so it is not chosen as a leader"
         notes[node] = NodeNote(replicas[node], leads[node], why)
     return notes
 

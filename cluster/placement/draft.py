@@ -110,7 +110,7 @@ class Draft:
         at_rest: dict[Place, list[ShardId]] = {}
         for shard, report in self.view.shards.items():
             if report is None or report.place.leader not in here:
-                self.explained[shard] = Explanation(State.UNKNOWN, "its leader has not reported, or it has none")
+                self.explained[shard] = Explanation(State.UNKNOWN, "it has no leader, or its leader has not reported")
             else:
                 self.known[shard] = report
                 calm = report.stable and not report.held and report.weight is None and report.lag <= lag_max
@@ -193,19 +193,19 @@ class Draft:
         """
         view = self.view.nodes.get(node)
         if view is None:
-            return True, f"{node} does not belong to the cluster any more"
+            return True, f"{node} is no longer a member of the cluster"
         if not view.liveness.away:
             return False, ""
         if self.maintained(node):
             return False, f"{node} is under maintenance"
         unheard_ms = self.view.unheard.get(observer, {}).get(node)
         if unheard_ms is None:
-            return False, f"{node} looks dead, but {observer}, which leads the shard, hears it"
+            return False, f"{node} appears dead, but the shard's leader {observer} can still reach it"
         expected_back = view.standing is not Standing.DECOMMISSIONING
         due_ms = max(view.since_ms, unheard_ms) + (self.rules.dead_after_ms if expected_back else 0.0)
         if self.now_ms < due_ms:
             self.look_again(due_ms)
-            return False, f"{node} looks dead; what it holds is rebuilt in {(due_ms - self.now_ms) / 1000:.0f} s"
+            return False, f"{node} appears dead; its replicas will be rebuilt in {(due_ms - self.now_ms) / 1000:.0f} s"
         return True, f"{node} is dead"
 
     def must_not_lead(self, node: NodeId) -> str:
@@ -218,14 +218,14 @@ class Draft:
     def _why_not_lead(self, node: NodeId) -> str:
         view = self.view.nodes.get(node)
         if view is None:
-            return f"{node} does not belong to the cluster any more"
+            return f"{node} is no longer a member of the cluster"
         if self.maintained(node):
             return f"{node} is under maintenance"
         if view.standing is not Standing.ACTIVE:
             return f"{node} is {view.standing.name.lower()}"
         if view.liveness is Liveness.SUSPECT:
             return f"{node} is suspected to be dead"
-        return f"{node} takes no commands, because its disk is full" if view.full else ""
+        return f"{node} rejects commands because its disk is full" if view.full else ""
 
     def worse_clocks(self, place: Place) -> frozenset[NodeId]:
         """Return the voters of a `Place` that would immediately give up leadership because their clocks are wrong."""
@@ -310,7 +310,7 @@ class Draft:
         leader = self.known[shard].status.leader
         assert leader is not None
         self.orders[shard] = Transfer(shard, to, cause, why)
-        self.explained[shard] = Explanation(State.MOVING, f"{to} is to lead it: {why}")
+        self.explained[shard] = Explanation(State.MOVING, f"transferring leadership to {to}: {why}")
         self.leads[leader] -= 1
         self.leads[to] += 1
 

@@ -56,7 +56,11 @@ def blocks_drain(node: NodeId, shards: Iterable[Shard], others: Others) -> list[
     found = []
     for shard, stay in _held(node, shards):
         if not stay & others.able:
-            found.append(Blocker(shard.shard, Lack.LEADER, f"{_names(stay)} cannot lead it: dead, or drained too"))
+            found.append(
+                Blocker(
+                    shard.shard, Lack.LEADER, f"its other voters ({_names(stay)}) are dead or also drained, and cannot lead it"
+                )
+            )
     return found
 
 
@@ -69,13 +73,13 @@ def blocks_decommission(node: NodeId, shards: Iterable[Shard], others: Others, *
         wanted = min(others.replication_factor, voters)
         spare = others.able - stay
         if living < voters // 2 + 1:
-            why = f"{living} of its {voters} voters answer, and a change of them takes {voters // 2 + 1}"
+            why = f"{living} of its {voters} voters are alive, but a membership change needs {voters // 2 + 1}"
             found.append(Blocker(shard.shard, Lack.QUORUM, why))
         elif len(stay & others.alive) + min(len(spare), max(0, wanted - len(stay))) < wanted // 2 + 1:
-            why = f"of the voters that stay only {_names(stay & others.alive)} answer"
+            why = f"too few of its remaining voters are alive ({_names(stay & others.alive)})"
             found.append(Blocker(shard.shard, Lack.QUORUM, why))
         elif len(stay) + len(spare) < wanted:
-            why = f"it should have {wanted} voters; {_names(stay)} stay, and no other node takes a replica"
+            why = f"it should have {wanted} voters, but too few nodes can take a replica (remaining voters: {_names(stay)})"
             found.append(Blocker(shard.shard, Lack.REPLICAS, why))
     return found
 
@@ -90,4 +94,4 @@ def _held(node: NodeId, shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[
 
 
 def _names(nodes: Iterable[NodeId]) -> str:
-    return ", ".join(sorted(nodes)) or "nobody"
+    return ", ".join(sorted(nodes)) or "none"

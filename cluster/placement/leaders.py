@@ -57,9 +57,9 @@ def leave_nodes(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
         if to is None:
             others = [node for node in report.voters if node != leader]
             state = State.WAITING if others else State.BLOCKED
-            draft.explain(shard, state, f"{why}, and no other voter is there and has what is needed to lead")
+            draft.explain(shard, state, f"{why}, and no other voter is available and up to date")
         elif transfers >= draft.rules.handovers_max:
-            draft.explain(shard, State.WAITING, f"{why}; as many leaderships are handed over as may be at a time")
+            draft.explain(shard, State.WAITING, f"{why}; the limit on concurrent leadership transfers is reached")
         else:
             transfers += 1
             draft.transfer(shard, to, Cause.LEAVING, why)
@@ -108,7 +108,7 @@ def _order_one(draft: Draft, successors: Successors) -> bool:
         transfer = _last_of_path(draft, successors, start)
         if transfer is not None:
             leader, to = transfer
-            why = f"{start} leads {draft.leads[start]} shards, others {least}; {leader} leads it"
+            why = f"{start} leads {draft.leads[start]} shards and another node only {least}; its leader is {leader}"
             alike = min(successors[leader][to], key=lambda shards: (_load(draft, shards[-1]), shards[-1]))
             draft.transfer(alike.pop(), to, Cause.LEADERS, why)
             if not alike:
@@ -193,7 +193,7 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
         return False
     _, shard, to = best
     busy = draft.known[shard].status.leader
-    draft.transfer(shard, to, Cause.LEADERS, f"commands of what {busy} leads take {loads[busy] / 10:.0f} % of a core")
+    draft.transfer(shard, to, Cause.LEADERS, f"the shards that {busy} leads use {loads[busy] / 10:.0f} % of a core")
     return True
 
 

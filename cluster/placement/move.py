@@ -121,27 +121,27 @@ def next_step(
     interrupted move never leaves such a state, so another move must have changed one of the two replicas.
     """
     if leaving == joining:
-        raise InvalidRequest("a move goes from one node to another")
+        raise InvalidRequest("the source and target of a move must be different nodes")
     unsettled = _unsettled(status)
     if unsettled is not None:
         return unsettled
     old = status.on(leaving)
     new = status.on(joining)
     if leaving is not None and old is None and joining is not None and (new is None or new.replica not in status.voters):
-        raise InvalidRequest(f"{leaving} holds no replica of shard {status.shard}: the shard would grow")
+        raise InvalidRequest(f"{leaving} holds no replica of shard {status.shard}, so the move would add a replica")
     if joining is not None and new is None:
         replica = ReplicaId(status.highest + 1)
         more = tuple(sorted((*status.learners, replica)))
-        return Step(Action.CHANGE, f"{joining} begins to learn", status.voters, more, ((replica, joining),))
+        return Step(Action.CHANGE, f"adding a learner on {joining}", status.voters, more, ((replica, joining),))
     voters = set(status.voters)
     learners = set(status.learners)
     if new is not None and new.replica in learners:
         if status.lacks_log(new):
-            return Step(Action.WAIT, f"{new.node} lacks {new.lag} entries")
+            return Step(Action.WAIT, f"{new.node} is {new.lag} entries behind")
         learners.discard(new.replica)
         voters.add(new.replica)
     elif new is not None and old is not None and old.replica in voters:
-        raise InvalidRequest(f"{new.node} holds a voter of shard {status.shard} already: the shard would shrink")
+        raise InvalidRequest(f"{new.node} is already a voter of shard {status.shard}, so the move would remove a replica")
     if old is not None and old.replica in voters:
         voters.discard(old.replica)
         learners.add(old.replica)
@@ -149,12 +149,12 @@ def next_step(
             raise InvalidRequest(f"{old.node} holds the only voter of shard {status.shard}")
         successor = _successor(status, old, avoided)
         if status.leader == old.node and successor is not None:
-            return Step(Action.TRANSFER, f"{old.node} leads and is to leave", to=successor.node)
+            return Step(Action.TRANSFER, f"{old.node} must transfer leadership before it is removed", to=successor.node)
     if voters != set(status.voters):
-        return _change("voters change", voters, learners)
+        return _change("changing the voters", voters, learners)
     if old is not None and old.replica in learners:
-        return _change(f"{old.node} is removed", voters, learners - {old.replica})
-    return Step(Action.DONE, "every replica is where it should be")
+        return _change(f"removing the replica on {old.node}", voters, learners - {old.replica})
+    return Step(Action.DONE, "the move is complete")
 
 
 def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId, *, wanted: bool) -> Step:
@@ -173,7 +173,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
     if lost in voters:
         if len(voters) == 1:
             raise InvalidRequest(f"{node} held the only voter of shard {status.shard}")
-        return _change(f"replica {lost} lost its log and votes no more", voters - {lost}, learners | {lost})
+        return _change(f"replica {lost} lost its log and is demoted to a learner", voters - {lost}, learners | {lost})
     if lost in learners:
         return _change(f"replica {lost} lost its log and is removed", voters, learners - {lost})
     member = status.on(node)
@@ -181,22 +181,22 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
         if not wanted:
             return Step(Action.DONE, "the shard has its replicas elsewhere")
         replica = ReplicaId(status.highest + 1)
-        why = f"{node} begins anew in place of replica {lost}"
+        why = f"adding a learner on {node} to replace replica {lost}"
         return _change(why, voters, learners | {replica}, ((replica, node),))
     if member.replica in learners:
         if member.lag > CATCH_UP_ENTRIES:
-            return Step(Action.WAIT, f"{node} lacks {member.lag} entries")
-        why = f"replica {member.replica} votes in place of replica {lost}"
+            return Step(Action.WAIT, f"{node} is {member.lag} entries behind")
+        why = f"promoting replica {member.replica} to replace replica {lost}"
         return _change(why, voters | {member.replica}, learners - {member.replica})
-    return Step(Action.DONE, "the replacement votes")
+    return Step(Action.DONE, "the replacement is a voter")
 
 
 def _unsettled(status: ConfigurationStatus) -> Step | None:
     """Return a WAIT step if an earlier configuration change is still in progress."""
     if status.outgoing:
-        return Step(Action.WAIT, "the joint configuration is being left")
+        return Step(Action.WAIT, "the shard is leaving joint consensus")
     if not status.committed:
-        return Step(Action.WAIT, "the newest configuration is not committed yet")
+        return Step(Action.WAIT, "the latest configuration is not committed yet")
     return None
 
 
@@ -231,25 +231,25 @@ def check_move(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) ->
     old = status.on(leaving)
     new = status.on(joining)
     if leaving == joining:
-        raise InvalidMove(f"{leaving} cannot take the place of itself")
+        raise InvalidMove(f"cannot move a replica from {leaving} to the same node")
     old_votes = _votes(status, old)
     new_votes = _votes(status, new)
     if new is None:
         if old is None:
-            raise InvalidMove(f"{leaving} has no replica of shard {shard}; {_names(status)} have")
+            raise InvalidMove(f"{leaving} has no replica of shard {shard}; its replicas are on {_names(status)}")
         if not old_votes:
-            raise InvalidMove(f"{leaving} only learns: it has no place in shard {shard} that {joining} could take")
+            raise InvalidMove(f"{leaving} is only a learner of shard {shard}, so it has no vote to move to {joining}")
         learner = next((member for member in status.members if not _votes(status, member)), None)
         if learner is not None:
             raise InvalidMove(
-                f"{learner.node} learns already: another move of shard {shard} stands half way. Finish it, or take it back by "
-                f"moving from {learner.node} to a node that votes",
+                f"{learner.node} is already a learner: another move of shard {shard} is incomplete. Finish it, or undo it by "
+                f"moving from {learner.node} to a voter",
                 learner=learner.node,
             )
     elif new_votes and old_votes and not status.outgoing:
-        raise InvalidMove(f"{joining} has a replica of shard {shard} already; {_names(status)} have")
+        raise InvalidMove(f"{joining} already has a replica of shard {shard}; its replicas are on {_names(status)}")
     elif not new_votes and not old_votes:
-        raise InvalidMove(f"{joining} only learns and {leaving} does not vote: no vote can go from one to the other")
+        raise InvalidMove(f"{joining} is only a learner and {leaving} is not a voter, so there is no vote to move")
 
 
 def stage_of(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) -> Stage:

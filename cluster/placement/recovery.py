@@ -46,7 +46,7 @@ from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardS
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
-_LOWERED = "this plan keeps less than that of the interrupted run"
+_LOWERED = "this plan keeps less than the plan of the interrupted run"
 
 
 def plan_recovery(
@@ -73,7 +73,7 @@ def plan_recovery(
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
     if not (lost or only):
-        raise InvalidRequest("name the nodes that are lost for good, or a shard whose only voter has lost its log")
+        raise InvalidRequest("name the nodes that are permanently lost, or a shard whose only voter has lost its log")
     _check_lost(surveys, survivors, lost, begun)
     sources = Sources(survivors, lost | begun, archived, wall_ms, line)
     for shard in sorted(only):
@@ -99,7 +99,9 @@ def plan_recovery(
     removed = any(lost <= survey.removed for survey in survivors)
     if not (system or ranged or begun & lost or removed):
         names = ", ".join(sorted(lost))
-        raise QuorumStands(f"every shard has a majority of its voters without {names}: what it held is rebuilt by itself")
+        raise QuorumStands(
+            f"every shard has a majority of its voters without {names}: the lost replicas are rebuilt automatically"
+        )
     possible = [each for each in ranged if sources.ceilings is not None or each.origin is Origin.SURVIVOR]
     shards = name_omissions(sources, (*system, *sorted(possible, key=lambda each: each.shard)))
     lowered = _lowered(shards, survivors) if lost <= begun else ()
@@ -160,7 +162,8 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
     if silent := sorted(known - gone - {survey.node for survey in survivors}):
         names, named = ", ".join(silent), ",".join(sorted(lost.union(silent)))
         message = (
-            f"no answer from {names}: a replica of shard {shard} may have moved there. If that is lost too: --lost {named}"
+            f"no response from {names}: a replica of shard {shard} may have moved there. "
+            f"If this loss is also permanent, use --lost {named}"
         )
         raise LossIncomplete(message, missing=names, shard=shard)
 
@@ -173,7 +176,7 @@ def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> Non
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
         if each.origin is Origin.NOTHING or each.voters != (each.source,):
-            raise InvalidRequest(f"shard {each.shard} cannot continue from an only voter: name the nodes that are lost")
+            raise InvalidRequest(f"shard {each.shard} has no sole voter to recover from: name the nodes that are lost")
 
 
 def _check_lost(
@@ -185,7 +188,7 @@ def _check_lost(
             raise UnknownNode(f"there is no node {node!r}")
         hearing = sorted({survey.node for survey in surveys if node in survey.heard or survey.node == node})
         if hearing and node not in begun:
-            who = "it answers" if node in hearing else f"{', '.join(hearing)} hears it"
+            who = "it is responding" if node in hearing else f"{', '.join(hearing)} can still reach it"
             raise NodeAlive(f"{node} is not lost: {who}", node=node)
     if not survivors:
-        raise NothingSurvives("no node answers that is not said to be lost")
+        raise NothingSurvives("every responding node is declared lost")

@@ -52,7 +52,7 @@ def name_stranded(sources: Sources, order: ShardRecovery) -> ShardRecovery:
         if is_newer and each.start < order.end and order.start < each.end:
             order = replace(order, stranded=(*order.stranded, node)).warned(
                 f"{node} has a reserve with its documents up to entry {each.last_index} of shard {each.shard}, but cannot "
-                "continue from it beside its newer replica of that shard: a recovery deletes the reserve "
+                "continue from both it and its newer replica of that shard: a recovery deletes the reserve "
                 f"(to keep it, first stop {node}, copy its data directory, and start it again)"
             )
     return order

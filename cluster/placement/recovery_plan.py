@@ -215,12 +215,14 @@ class RecoveryPlan:
             overlapping = ranged[bisect_right(ends, each.start) : bisect_left(starts, each.end)]
             same = [by_id[each.shard]] if each.shard in by_id else []
             if any(each.keeps_less_than(told) for told in same + overlapping):
-                raise NothingSurvives(f"less of shard {each.shard} is left than when the plan was made", shards=each.shard)
+                raise NothingSurvives(
+                    f"less data of shard {each.shard} survives than when the plan was made", shards=each.shard
+                )
             if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same]):
-                what = f"{min(unnamed)} has turned out to have more of shard {each.shard} than the plan keeps"
+                what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(f"{what}, and the plan did not say that its copy is deleted", shards=each.shard)
             if not same and not (overlapping and overlapping[0].start <= each.start):
-                raise StaleConfiguration(f"shard {each.shard} has turned out to lack its majority too; it was not in the plan")
+                raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
 
     @property
     def next_shards(self) -> tuple[ShardRecovery, ...]:

@@ -168,7 +168,7 @@ class _Walk:
             shard = self._ids.get(at) or ShardId(next(self._unused))
             self._reaching = [(each, end) for each, end in self._reaching if end > at]
             end = self._skip(shard, at) if self._sources.has_quorum(shard) else self._recover(shard, at)
-            assert end > at, "every range has hashes"
+            assert end > at, "a range must not be empty"
             self.owners.append((shard, at, end))
             at = end
         return self._planned

@@ -167,7 +167,7 @@ class Sources:
         """
         if missing := self._unnamed(shard):
             names, them = ", ".join(missing), "it" if len(missing) == 1 else "them"
-            message = f"shard {shard} also lacks {names}: start {them}, or say that it is lost"
+            message = f"shard {shard} is also missing {names}: start {them}, or add {them} to --lost"
             raise LossIncomplete(message, missing=names, shard=shard)
         replicas = self.replicas(shard)
         source = _best_survivor(replicas)
@@ -185,7 +185,7 @@ class Sources:
             found = replace(self._from_survivor(shard, source), start=start, log_start=start, archived=history)
             if history is None and newer:
                 last = max(newer, key=lambda each: each.newness).last_index
-                sure = f"{source} is only sure of those up to {found.commit_index}"
+                sure = f"{source} can confirm only those up to {found.commit_index} as committed"
                 found = found.warned(f"the archive has entries up to {last}, but they cannot be used: {sure}")
             return self._accounted_for(self._with_majority_state(found, loads=loads))
         if history is not None:
@@ -205,10 +205,10 @@ class Sources:
         for node, replica in self.replicas(order.shard).items():
             if replica.line == order.extent.line and replica.damaged_through > order.kept[1]:
                 entries = f"{replica.last_index + 1} to {replica.damaged_through}"
-                order = order.warned(f"the log on {node} is damaged: its entries {entries} are deleted")
+                order = order.warned(f"the log on {node} is corrupt: its entries {entries} are deleted")
             if not replica.has_more_than(order.extent):
                 continue
-            why = f"cannot serve ({replica.unwell})" if replica.unwell else "its log lacks some of them"
+            why = f"cannot serve ({replica.unwell})" if replica.unwell else "its log is missing some entries"
             if replica.needs_restart or order.origin is Origin.ARCHIVE:
                 source = "the archive" if order.origin is Origin.ARCHIVE else order.source
                 remedy = ": restart it; to" if replica.unwell else ". To"

@@ -89,14 +89,14 @@ def order_repair(draft: Draft, repair: Repair) -> None:
         return
     useless = next(iter(report.learners), None) if learner is None else None
     if useless is not None:  # it would occupy the slot that this shard is waiting for
-        draft.move(repair.shard, useless, None, Cause.LEFT_OVER, "no move needs it")
+        draft.move(repair.shard, useless, None, Cause.LEFT_OVER, "no move needs this learner")
         return
     if learner is None and draft.targets and not draft.room_anywhere():
-        draft.queue(repair.shard, f"{repair.why}; nodes receive as much as they may")
+        draft.queue(repair.shard, f"{repair.why}; all nodes are at their limit of incoming moves")
         return
     free = draft.candidates(report, repair.leaving)
     if learner is not None and not _still_best(draft, report, repair, free):
-        draft.move(repair.shard, learner, None, Cause.LEFT_OVER, f"{learner} is no good place for it any more")
+        draft.move(repair.shard, learner, None, Cause.LEFT_OVER, f"{learner} is no longer a suitable target")
     elif learner is not None:
         _order(draft, repair, learner)
     elif free:
@@ -135,11 +135,11 @@ def _order_new_replica(draft: Draft, repair: Repair, report: ShardReport, free: 
     assert report.status.leader is not None
     joining = next((node for node in free if draft.room_at(node)), None)
     if joining is None:
-        draft.queue(repair.shard, f"{repair.why}; nodes receive as much as they may")
+        draft.queue(repair.shard, f"{repair.why}; all nodes are at their limit of incoming moves")
     elif not draft.room_to_send(report.status.leader):
-        draft.queue(repair.shard, f"{repair.why}; {report.status.leader} sends as much as it may")
+        draft.queue(repair.shard, f"{repair.why}; {report.status.leader} is at its limit of outgoing moves")
     elif repair.cause is Cause.SPREAD and not _less_crowded(draft, report, repair.leaving, joining):
-        draft.queue(repair.shard, f"{repair.why}; nodes that are better places receive as much as they may")
+        draft.queue(repair.shard, f"{repair.why}; all better nodes are at their limit of incoming moves")
     else:
         draft.move(repair.shard, repair.leaving, joining, repair.cause, repair.why)
 
@@ -180,7 +180,7 @@ def _too_many(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[N
     leaving = min(voters, key=lambda voter: _removal_order(draft, report, voter))
     why = f"it has {len(voters)} voters and should have {wanted}"
     if not _safe(draft, voters, leaving, None):
-        draft.explain(shard, State.BLOCKED, f"{why}, but a majority of the rest is away")
+        draft.explain(shard, State.BLOCKED, f"{why}, but a majority of the remaining voters is down")
         return None
     return Repair(shard, Cause.LEAVING, leaving, False, None, why)
 
@@ -265,4 +265,4 @@ def _safe(draft: Draft, voters: tuple[NodeId, ...], leaving: NodeId | None, join
 def _why_none(draft: Draft) -> str:
     if not draft.targets:
         return "none is active and alive"
-    return f"{', '.join(draft.targets)} hold one already"
+    return f"every eligible node already has one ({', '.join(draft.targets)})"

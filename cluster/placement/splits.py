@@ -27,7 +27,7 @@ def order_splits(draft: Draft, stable: list[ShardId]) -> None:
     for shard in stable:
         if shard in planned:
             split = planned[shard]
-            draft.explain(shard, State.SPLITTING, f"shard {split.child} gets what is from {split.at:08x} on")
+            draft.explain(shard, State.SPLITTING, f"shard {split.child} takes over the hashes from {split.at:08x} onward")
     # A leaderless shard's split cannot progress, so it does not count against the limit.
     room = draft.rules.splits_max - sum(shard in draft.known for shard in planned)
     wanted = [(shard, found) for shard in stable if shard not in planned and (found := _needed_split(draft, shard)) is not None]
@@ -36,9 +36,9 @@ def order_splits(draft: Draft, stable: list[ShardId]) -> None:
         if len(draft.view.shards) + len(planned) + len(draft.splits) > SHARDS_MAX:
             draft.explain(shard, State.BUSY, f"{why}; a cluster has at most {SHARDS_MAX:,} shards")
         elif away:
-            draft.explain(shard, State.WAITING, f"{why}; it is divided when {', '.join(away)} answers")
+            draft.explain(shard, State.WAITING, f"{why}; the split is waiting for {', '.join(away)} to respond")
         elif room <= 0:
-            draft.explain(shard, State.WAITING, f"{why}; it is divided after another one")
+            draft.explain(shard, State.WAITING, f"{why}; waiting for another split to finish")
         else:
             room -= 1
             draft.splits.append(PlannedSplit(shard, at, why))
@@ -66,7 +66,7 @@ def is_busy(weight: Weight, rules: PlacementRules) -> bool:
 
 
 def _busy(weight: Weight) -> str:
-    return f"its commands take {weight.load_permille / 10:.0f} % of a core"
+    return f"its commands use {weight.load_permille / 10:.0f} % of a core"
 
 
 def explain_busy(draft: Draft, shards: list[ShardId]) -> None:
@@ -76,7 +76,7 @@ def explain_busy(draft: Draft, shards: list[ShardId]) -> None:
         if weight is None or shard in draft.explained or not is_busy(weight, draft.rules):
             continue
         if not weight.load_at:
-            why = f"most of them are for {weight.hottest}, and one document cannot be divided"
+            why = f"most of them are for {weight.hottest}, and a single document cannot be split"
         else:
             why = "no other node has a replica that could lead the other half"
         draft.explain(shard, State.BUSY, f"{_busy(weight)}; {why}")

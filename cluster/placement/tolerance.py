@@ -96,8 +96,8 @@ def _spare(voters: frozenset[NodeId], alive: frozenset[NodeId]) -> int:
 
 
 def _why(voters: frozenset[NodeId], alive: frozenset[NodeId], gone: frozenset[NodeId]) -> str:
-    away = f", and {_names(voters - alive)} away already" if voters - alive else ""
-    return f"{len(voters & gone)} of its {len(voters)} voters would be gone ({_names(voters & gone)}){away}"
+    away = f", with {_names(voters - alive)} already down" if voters - alive else ""
+    return f"{len(voters & gone)} of its {len(voters)} voters would be lost ({_names(voters & gone)}){away}"
 
 
 def _names(nodes: Iterable[NodeId]) -> str:

@@ -88,7 +88,7 @@ async def test_frozen_shards_do_not_move_and_shards_why_says_so(tmp_path: Path) 
         held = {replica.node_id for shard in listed.shards if shard.shard_id == 1 for replica in shard.replicas}
         dead = next(node for node in live.nodes if node.node_id != answer.node_id and node.node_id in held)
         await live.kill(dead)
-        await until(lambda: _says(live, "everything is frozen"), "why says that everything is frozen")
+        await until(lambda: _says(live, "placement is frozen"), "why says that placement is frozen")
         await asyncio.sleep(2 * DEAD_AFTER_MS / 1000)
         assert not await _left(live, dead.node_id)
         one = await run_moot(live, "shards", "freeze", "1")

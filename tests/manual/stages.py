@@ -303,10 +303,10 @@ def elsewhere(reader: Reader) -> None:
 STAFF: Final = typing("moot authority add staff --cluster")
 BEFORE: Final[dict[str, Stage]] = {
     # the cluster
-    "moot status\n●": without("n4", told="is rebuilt in"),
+    "moot status\n●": without("n4", told="will be rebuilt in"),
     "moot status\nerror  answers are slow": GREEDY.begin,
     "moot status": without(),
-    "moot nodes --why n4": without("n4", told="is rebuilt in"),
+    "moot nodes --why n4": without("n4", told="will be rebuilt in"),
     "moot node maintenance n3": n3_leads,
     "moot dashboard --context prod": lambda reader: typed(
         reader, f"moot context add prod --address {reader.places['127.0.0.1:7400']}"

@@ -103,7 +103,7 @@ def test_one_observer_is_not_enough_to_rebuild_replicas() -> None:
     cluster.kill("c")
     cluster.run(3 * DEAD_STEPS)
     assert not cluster.moves["moves"]
-    assert "which leads the shard, hears it" in cluster.why(1)
+    assert "can still reach it" in cluster.why(1)
 
 
 def test_a_leader_that_hears_nothing_is_not_enough_to_rebuild_replicas() -> None:
@@ -182,7 +182,7 @@ def test_leaderships_stay_where_they_are_when_no_disk_has_room() -> None:
     cluster.fill(*"abcd")
     cluster.run(100)
     assert (cluster.leads(), cluster.moves) == before
-    assert "its disk is full, and no other voter is there" in cluster.why(1)
+    assert "its disk is full, and no other voter is available" in cluster.why(1)
 
 
 def test_nothing_is_ordered_while_more_than_a_third_of_the_nodes_look_dead() -> None:
@@ -192,7 +192,7 @@ def test_nothing_is_ordered_while_more_than_a_third_of_the_nodes_look_dead() -> 
     cluster.kill("d", "e")
     cluster.run(3 * DEAD_STEPS)
     assert cluster.moves == before
-    assert "2 of 5 nodes look dead (d, e)" in cluster.plan.standstill
+    assert "2 of 5 nodes appear dead (d, e)" in cluster.plan.standstill
     cluster.change("e", liveness=Liveness.ALIVE)
     cluster.settle()
     assert all("d" not in shard.nodes for shard in cluster.shards.values())
@@ -202,7 +202,7 @@ def test_removing_dead_nodes_lets_repairs_go_on_when_too_many_look_dead() -> Non
     cluster = Executor(nodes("abcde"), {1: list("abc"), 2: list("bcd"), 3: list("cde")})
     cluster.kill("a", "d")
     cluster.run(3 * DEAD_STEPS)
-    assert "2 of 5 nodes look dead (a, d)" in cluster.plan.standstill
+    assert "2 of 5 nodes appear dead (a, d)" in cluster.plan.standstill
     cluster.change("a", standing=Standing.DECOMMISSIONING)
     cluster.settle()
     assert all(set(shard.nodes) == set("bce") for shard in cluster.shards.values())
@@ -214,7 +214,7 @@ def test_a_dead_node_that_is_decommissioned_counts_neither_as_dead_nor_as_alive(
     cluster.change("d", standing=Standing.DECOMMISSIONING)
     cluster.change("e", standing=Standing.DECOMMISSIONING)
     cluster.run(1)
-    assert "2 of 5 nodes look dead (f, g)" in cluster.plan.standstill
+    assert "2 of 5 nodes appear dead (f, g)" in cluster.plan.standstill
 
 
 def test_a_shard_without_a_majority_is_not_touched() -> None:
@@ -311,7 +311,8 @@ def test_what_blocks_a_decommission_is_said_for_each_shard() -> None:
     cluster.change("a", standing=Standing.DECOMMISSIONING)
     cluster.settle()
     assert cluster.counts()[NodeId("a")] == 2
-    assert cluster.why(1) == "blocked: a is decommissioned, and no other node can take a replica: b, c hold one already"
+    assert cluster.why(1).startswith("blocked: a is decommissioned, and no other node can take a replica")
+    assert cluster.why(1).endswith("(b, c)")
     assert cluster.plan.nodes[NodeId("a")].why == "2 replicas left"
 
 
@@ -321,7 +322,7 @@ def test_a_node_receives_and_sends_no_more_than_two_replicas_at_a_time() -> None
     cluster.run(2)
     learning = [shard for shard in cluster.shards.values() if shard.now.learners]
     assert 1 <= len(learning) <= RULES.moves_in_max
-    assert any("nodes receive as much as they may" in each.why for each in cluster.plan.shards.values())
+    assert any("limit of incoming moves" in each.why for each in cluster.plan.shards.values())
     cluster.settle()
     assert cluster.counts()[NodeId("a")] == 0
 

@@ -31,7 +31,7 @@ def test_without_a_spare_node_each_shard_is_named_that_would_be_short() -> None:
     """cockroach#76249: a decommission that cannot end must say what blocks it, before it begins."""
     found = blocks_decommission(N1, [shard(1, N1, N2, N3), shard(2, N2, N3, N4)], others(N2, N3), answers=True)
     assert lacks(found) == [(1, Lack.REPLICAS)]
-    assert "n2, n3 stay" in found[0].why
+    assert "remaining voters: n2, n3" in found[0].why
 
 
 def test_a_drained_node_is_no_spare() -> None:
@@ -42,7 +42,7 @@ def test_a_drained_node_is_no_spare() -> None:
 def test_a_shard_that_has_no_quorum_now_can_not_be_changed() -> None:
     found = blocks_decommission(N1, [shard(1, N1, N2, N3)], others(N4, N5), answers=True)
     assert lacks(found) == [(1, Lack.QUORUM)]
-    assert "1 of its 3 voters answer" in found[0].why
+    assert "1 of its 3 voters are alive" in found[0].why
 
 
 def test_a_dead_node_can_leave_while_the_others_are_a_majority() -> None:

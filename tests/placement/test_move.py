@@ -235,13 +235,13 @@ def status_with(
 @pytest.mark.parametrize(
     ("now", "leaving", "joining", "word"),
     [
-        (status_with(), N1, N1, "itself"),
-        (status_with(), N4, N5, "n4 has no replica of shard 7; n1, n2, n3 have"),
-        (status_with(), N1, N2, "n2 has a replica"),
-        (status_with(learners="4"), N4, N5, "n4 only learns"),
-        (status_with(learners="4"), N1, N5, "n4 learns already"),
-        (status_with(learners="4"), N5, N4, "n5 does not vote"),
-        (status_with(learners="45"), N5, N4, "does not vote"),
+        (status_with(), N1, N1, "same node"),
+        (status_with(), N4, N5, "n4 has no replica of shard 7; its replicas are on n1, n2, n3"),
+        (status_with(), N1, N2, "n2 already has a replica"),
+        (status_with(learners="4"), N4, N5, "n4 is only a learner"),
+        (status_with(learners="4"), N1, N5, "n4 is already a learner"),
+        (status_with(learners="4"), N5, N4, "n5 is not a voter"),
+        (status_with(learners="45"), N5, N4, "is not a voter"),
     ],
 )
 def test_what_fits_nothing_that_stands_there_is_refused(

@@ -47,7 +47,7 @@ def test_a_shard_that_holds_too_much_is_divided_where_its_leader_says() -> None:
     assert (split.shard, split.at, split.child) == (2, HALF, 4)
     assert cluster.why(2) == "dividing: it holds more than 512 MiB"
     cluster.step()
-    assert cluster.why(2) == "dividing: shard 4 gets what is from 80000000 on"
+    assert cluster.why(2) == "dividing: shard 4 takes over the hashes from 80000000 onward"
     assert not cluster.plan.settled
     assert cluster.moves["splits"] == 1
 
@@ -55,7 +55,7 @@ def test_a_shard_that_holds_too_much_is_divided_where_its_leader_says() -> None:
 def test_too_many_documents_and_too_much_work_are_reasons_too() -> None:
     for weight, why in (
         (Weight(END, documents=RULES.split_documents + 1, at=HALF), "it holds more than 1,000,000 documents"),
-        (HOT, "its commands take 60 % of a core"),
+        (HOT, "its commands use 60 % of a core"),
     ):
         cluster = three(s1=weight)
         cluster.step()
@@ -74,7 +74,7 @@ def test_one_shard_is_divided_at_a_time_the_fullest_first() -> None:
     cluster = three(s1=FULL, s2=FULL, s3=msgspec.structs.replace(FULL, bytes=5 * FULL.bytes))
     cluster.run(3)
     assert [split.shard for split in cluster.splits] == [3]
-    assert cluster.why(1) == "waiting: it holds more than 512 MiB; it is divided after another one"
+    assert cluster.why(1) == "waiting: it holds more than 512 MiB; waiting for another split to finish"
     cluster.divide()
     cluster.shards[ShardId(3)].weight = None
     cluster.step()
@@ -114,7 +114,7 @@ def test_one_busy_document_can_not_be_divided_and_that_is_said() -> None:
     cluster.settle()
     assert not cluster.splits
     assert cluster.plan.shards[ShardId(1)].state is State.BUSY
-    assert "most of them are for chat/lobby, and one document cannot be divided" in cluster.why(1)
+    assert "most of them are for chat/lobby, and a single document cannot be split" in cluster.why(1)
     assert cluster.plan.settled
 
 

@@ -66,7 +66,7 @@ def test_a_place_may_be_lost_when_nothing_that_runs_would_stop(
 def test_what_is_away_already_counts_and_is_named() -> None:
     tolerance = Tolerance([(ShardId(1), voters("abc")), (ShardId(2), voters("bcd"))], map(NodeId, "bcd"))
     assert (tolerance.failures, tolerance.stopped) == (0, ())
-    assert tolerance.without([NodeId("b")]) == {1: "1 of its 3 voters would be gone (b), and a away already"}
+    assert tolerance.without([NodeId("b")]) == {1: "1 of its 3 voters would be lost (b), with a already down"}
 
 
 def test_copies_are_those_of_the_shard_that_has_the_fewest() -> None:

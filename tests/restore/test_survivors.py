@@ -123,7 +123,7 @@ def test_a_survivor_that_knows_an_idle_shard_to_be_committed_needs_no_base_at_it
     order = planned_from(bucket, 9, commit_index=9)
     assert (order.origin, order.kept) == (Origin.SURVIVOR, (0, 9))
     assert (order.needs_loading, order.caution) == (False, "")
-    assert "n3 is only sure of those up to 8" in planned_from(bucket, 9, commit_index=8).caution
+    assert "n3 can confirm only those up to 8" in planned_from(bucket, 9, commit_index=8).caution
 
 
 def test_a_base_replaces_a_survivor_that_the_archived_entries_do_not_continue() -> None:

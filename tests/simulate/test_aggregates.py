@@ -199,7 +199,7 @@ def test_the_gate_of_the_aggregate_decides_who_may_ask(define: Define) -> None:
     game = code.Game.simulate(by="ann@acme")
     with pytest.raises(PermissionDenied):
         game.aggregate(code.Board, by="eve@elsewhere")
-    with pytest.raises(InvalidRequest, match="no aggregate 'Game', but Board"):
+    with pytest.raises(InvalidRequest, match="no aggregate 'Game'; available: Board"):
         game.aggregate(code.Game, by="ann@acme")
 
 

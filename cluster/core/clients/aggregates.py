@@ -135,7 +135,7 @@ class Aggregates:
         if steps := aggregate.steps_read():
             self._usage.charge_read(query.space, "", query.principal, steps)
         if not admitted:
-            raise PermissionDenied("the aggregate's gate says no")
+            raise PermissionDenied("access denied by the aggregate's gate")
         if not index:
             if query.page:  # a feed reveals the key of every document, even those that no index shows
                 check_may_list(self._metadata, self._programs, query.space, query.principal)
@@ -152,7 +152,7 @@ class Aggregates:
         code_hash = self._metadata.space(space).code_hash
         aggregates = self._programs.get(code_hash).aggregates
         if wanted not in aggregates:
-            raise InvalidRequest(f"{space} has no aggregate {wanted[:64]!r}, but {', '.join(aggregates) or 'none at all'}")
+            raise InvalidRequest(f"{space} has no aggregate {wanted[:64]!r}; available: {', '.join(aggregates) or 'none'}")
         return code_hash, aggregates[wanted], index
 
     def _begin(self, question: Question, askers: list[Asker], now_ms: float) -> None:
@@ -162,7 +162,7 @@ class Aggregates:
         try:
             code_hash, aggregate, index = self.find(space, name)
             if code_hash != admitted_by:  # the new gate may deny access, or the new index may be personal
-                raise Unavailable("the space got other code while the question waited", retry_after_ms=20)
+                raise Unavailable("the space's code changed while the query was waiting", retry_after_ms=20)
             shards = [shard for shard in self._router.map.shards if shard.shard != SYSTEM_SHARD]
             merged: Merged
             if page and not index:

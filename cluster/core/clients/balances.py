@@ -77,7 +77,7 @@ class Balances:
     def _arrived(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
         """Handle responses from accounts."""
         for reply in events:
-            assert isinstance(reply, Reply), "it watches nothing"
+            assert isinstance(reply, Reply), "this stream has no watches"
             self._answered(reply, now_ms)
 
     def _answered(self, reply: Reply, now_ms: float) -> None:

@@ -40,7 +40,7 @@ class ControlCalls:
             if len(self._waiting) < WAITING_MAX:
                 self._waiting.append((stream, operation))
             else:
-                error = Overloaded("too many calls of operators wait", retry_after_ms=100, bound="waiting_max")
+                error = Overloaded("too many admin requests are queued", retry_after_ms=100, bound="waiting_max")
                 self.answer(stream, Reply(operation.id, failure=failure_of(error)))
         return [operation for operation in operations if operation.kind != Kind.CONTROL]
 

@@ -86,13 +86,13 @@ def _parsed(after: str, mark: bytes) -> Token:
         try:
             token = _decode_token(base64.urlsafe_b64decode(f"{after}=="))
         except (ValueError, *UNDECODABLE):
-            raise InvalidRequest("`after` is no token of a feed") from None
+            raise InvalidRequest("`after` is not a valid feed token") from None
         if token.mark != mark:
-            raise InvalidRequest("`after` is of another aggregate, or of another cluster")
+            raise InvalidRequest("`after` belongs to another aggregate or another cluster")
         ends = [end for end, _ in token.cursors]
         if ends == sorted(ends) and ends[-1:] == [HASH_SPACE]:
             return token
-    raise InvalidRequest("`after` is no token of a feed")
+    raise InvalidRequest("`after` is not a valid feed token")
 
 
 _decode_token: Final = msgspec.msgpack.Decoder(Token).decode

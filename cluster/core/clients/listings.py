@@ -67,8 +67,8 @@ def check_may_list(metadata: MetadataCache, programs: ProgramCache, space: str, 
         return
     if not programs.get(metadata.space(space).code_hash).lists_to(who):
         raise PermissionDenied(
-            f"the documents of {space} are listed for its owners and operators only. Its class lets others list them with "
-            f"`listing = anyone` or a @read.listing below the gate; or an operator: moot access grant {caller} owner:{space}",
+            f"only owners and operators may list the documents of {space}; to allow others, add `listing = anyone` or a "
+            f"@read.listing below the gate to its class, or have an operator run: moot access grant {caller} owner:{space}",
             by="listing",
         )
 
@@ -79,7 +79,7 @@ def listing_of(token: bytes, shards: ShardMap) -> Listing:
     starts = [int(start) if start.isdecimal() and len(start) <= 10 else -1 for start, _, _ in parts]
     first = next(reversed(shards.starting_in(0, starts[0] + 1)), None)
     if first is None or len(parts) > PARTS_MAX or starts != sorted(set(starts)) or starts[-1] >= HASH_SPACE:
-        raise InvalidRequest("the page token is not one of ours")
+        raise InvalidRequest("the page token is not valid")
     later = list(zip(starts, [after for _, _, after in parts], strict=True))[1:]
     if first.end < HASH_SPACE and (not later or first.end < later[0][0]):
         later.insert(0, (first.end, parts[0][2]))  # this part spans several shards
@@ -89,11 +89,11 @@ def listing_of(token: bytes, shards: ShardMap) -> Listing:
 def next_page(reply: Reply, listing: Listing) -> Reply:
     """Rewrite a page's token to point to the rest of its shard, or to the next shard."""
     if listing.foreign:
-        return Reply(reply.id, failure=failure_of(InvalidRequest("the page token is not one of ours")))
+        return Reply(reply.id, failure=failure_of(InvalidRequest("the page token is not valid")))
     try:
         page = _page_decoder.decode(reply.payload)
     except UNDECODABLE:
-        reply.failure = failure_of(Unavailable("the shard's leader sent a page that cannot be read", retry_after_ms=50))
+        reply.failure = failure_of(Unavailable("cannot decode the page from the shard's leader", retry_after_ms=50))
         return reply
     here = [(listing.start, page.next_page_token)] if page.next_page_token else []
     page.next_page_token = "|".join([f"{start}:{after}" for start, after in [*here, *listing.later]])

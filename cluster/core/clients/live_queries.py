@@ -277,9 +277,9 @@ class LiveQueries:
         live = self._lives.get(question)
         if live is None:
             if len(self._lives) >= QUESTIONS_MAX:
-                raise Overloaded(f"{QUESTIONS_MAX} questions are watched at this node", retry_after_ms=1_000)
+                raise Overloaded(f"this node has reached its limit of {QUESTIONS_MAX} live queries", retry_after_ms=1_000)
             if self._begun[operation.principal] >= QUESTIONS_OF_ONE_MAX:
-                told = f"{operation.principal} has begun {QUESTIONS_OF_ONE_MAX} questions that are watched at this node"
+                told = f"{operation.principal} has reached the limit of {QUESTIONS_OF_ONE_MAX} live queries on this node"
                 raise Overloaded(told, retry_after_ms=1_000)
             self._begun[operation.principal] += 1
             stream = self._streams.open(self._keep)
@@ -462,7 +462,7 @@ class LiveQueries:
         """Return whether the gate of the code that produced the result admits a viewer. If not, end the watch."""
         if watcher.code_hash != live.code_hash:
             if not aggregate.admits(Principal.parse(watcher.principal)):
-                self._refuse(watcher, failure_of(PermissionDenied("the aggregate's gate says no")))
+                self._refuse(watcher, failure_of(PermissionDenied("access denied by the aggregate's gate")))
                 return False
             watcher.code_hash = live.code_hash
         return True

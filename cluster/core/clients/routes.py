@@ -160,7 +160,7 @@ class Routes:
         if self.storage_full:
             operations = self._refuse_commands(stream, operations, self.storage_full)
         elif self.full_nodes and not self.commits(replica):
-            full = f"too few replicas of shard {shard} are on disks with room; full are {', '.join(sorted(self.full_nodes))}"
+            full = f"too few replicas of shard {shard} have free disk space; full nodes: {', '.join(sorted(self.full_nodes))}"
             operations = self._refuse_commands(stream, operations, full)
         self._used(shard)
         kinds = [operation.kind for operation in operations]

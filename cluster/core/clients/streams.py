@@ -54,7 +54,9 @@ DELTAS_PASSED_AT_ONCE = 4_096
 """The approximate limit on deltas delivered to those members per turn. A lagging member may be missing hundreds."""
 _OF_WATCHES = frozenset((Kind.WATCH, Kind.UNWATCH, Kind.ARGUMENTS, Kind.PRESENT))
 _RETRY_REASONS = frozenset((NotLeader.reason, StaleRoute.reason, Unavailable.reason, Overloaded.reason, CodeMissing.reason))
-_STREAM_FAILED = failure_of(Unavailable("an error in Moot has failed this stream", applied=Applied.UNKNOWN, retry_after_ms=100))
+_STREAM_FAILED = failure_of(
+    Unavailable("the stream failed with an internal error", applied=Applied.UNKNOWN, retry_after_ms=100)
+)
 
 
 Event = Reply | Delta
@@ -605,7 +607,7 @@ class Streams:
     def _give_up(self, lost: list[tuple[int, int]]) -> None:
         if not lost:
             return
-        why = "the leader was lost while the operation was on its way"
+        why = "the leader was lost while the operation was in flight"
         failure = failure_of(Unavailable(why, applied=Applied.UNKNOWN, retry_after_ms=20))
         for number, operation in lost:
             stream = self._streams.get(number)
@@ -698,7 +700,7 @@ class Streams:
         error: ClusterError | None = None
         before = stream.watches.get(operation.id)
         if before is not None and not before.is_of(operation):
-            error = InvalidRequest(f"watch {operation.id} is open already, of another document")
+            error = InvalidRequest(f"watch {operation.id} is already open on another document")
         elif before is None and len(stream.watches) >= stream.watches_max:
             error = TooLarge("too many watches on one stream", limit="watches_per_stream_max")
         if error is not None:

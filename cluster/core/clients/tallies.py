@@ -148,7 +148,7 @@ class TallyCoalescer:
         except msgspec.DecodeError:
             amount = 0
         if not 1 <= amount <= ADDED_MAX:
-            error = InvalidPayload(f"an addition is 1 to {ADDED_MAX}", field="by")
+            error = InvalidPayload(f"an increment must be between 1 and {ADDED_MAX}", field="by")
             self._streams.reply(number, Reply(operation.id, failure=failure_of(error)))
             return
         place, who = (operation.space, operation.key, operation.channel), operation.principal
@@ -224,7 +224,7 @@ class TallyCoalescer:
                 operation.principal, operation.session = ADDERS, self._session
             self._streams.submit(self._number, frame.operations, self._now_ms)
         for happened in effects.happened:
-            assert isinstance(happened, Answered), "it watches nothing"
+            assert isinstance(happened, Answered), "this stream has no watches"
             self._answered(happened.ticket, happened.reply)
         if effects.disconnect:
             self._connect()

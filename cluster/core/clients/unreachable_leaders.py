@@ -186,15 +186,13 @@ class UnreachableLeaders:
     def _named(self, leader: str, ranks: list[list[NodeId]]) -> list[Failure]:
         """Build one redirect error for each of the best gateways, to spread clients across them."""
         best, rest = sorted(ranks[0]), [node for rank in ranks[1:] for node in sorted(rank)]
-        where = (
-            "does not reach the leader of this document's shard; others do" if leader else "hears no majority of the cluster"
-        )
+        where = "cannot reach the leader of this document's shard" if leader else "cannot reach a majority of the cluster"
         failures = []
         for first in range(len(best)):
             names = [*best[first:], *best[:first], *rest][:NAMED_MAX]
             known = map(self._metadata.current.client_address, names)
             error = LeaderOutOfReach(
-                f"node {self._node} {where}: go on at {' or '.join(names)}",
+                f"node {self._node} {where}: reconnect to {' or '.join(names)}",
                 retry_after_ms=RETRY_AFTER_MS,
                 leader=leader,
                 nodes=",".join(names),

@@ -110,7 +110,7 @@ class BundleFetch:
         if not bundle or (search is None and code_hash not in self._programs.missing):
             return False
         if bundle_hash(bundle) != code_hash:
-            raise InvalidRequest("a peer sent other bytes than the bundle that was asked for")
+            raise InvalidRequest("the bundle from a peer does not match the requested hash")
         self._store(code_hash, bundle, batch)
         return True
 
@@ -121,7 +121,7 @@ class BundleFetch:
         """
         parts = [body for each in earlier if (body := self.get(each)) is not None]
         if not part or len(parts) < len(earlier):
-            raise InvalidRequest("a part of the bundle is empty, or not on this node")
+            raise InvalidRequest("a chunk of the bundle is empty or missing on this node")
         self._store(bundle_hash(part), part, batch)
         if earlier:
             self._store(bundle_hash(b"".join([*parts, part])), (*earlier, bundle_hash(part)), batch)

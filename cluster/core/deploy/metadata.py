@@ -147,7 +147,7 @@ def read_metadata(encoded: bytes) -> ClusterMetadata:
         for each in metadata.nodes:
             check_node(each.node)
         if len(metadata.nodes) > NODES_MAX or metadata.version < 0:
-            raise InvalidRequest("numbers of decisions are out of their range")
+            raise InvalidRequest("the node count or version is out of range")
     except (*UNDECODABLE, AssertionError, IndexError, ClusterError) as error:
-        raise InvalidRequest(f"that cannot be decisions of a cluster: {error}") from error
+        raise InvalidRequest(f"invalid cluster metadata: {error}") from error
     return metadata

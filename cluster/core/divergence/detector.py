@@ -394,7 +394,7 @@ class DivergenceDetector:
         If the transfer fails, the other replicas hold an election, because this node's heartbeats no longer list the shard.
         """
         document = DocumentId(*report.name)
-        replica.found_diverged(f"{document} differs from what the majority has", document, turn)
+        replica.found_diverged(f"{document} has diverged from the majority of replicas", document, turn)
         progress = replica.raft.progress
         heirs = [peer for peer in right if peer in progress]
         self._release(replica, state)

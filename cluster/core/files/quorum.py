@@ -119,7 +119,7 @@ class FileQuorumTracker:
         """Handle a leader's request to hold a file. Raises InvalidRequest if its document belongs to another shard."""
         hold = item.hold
         if self._router.shard_of(hold.space, hold.key) != item.shard:
-            raise InvalidRequest(f"{hold.space}/{hold.key} is not of shard {item.shard}")
+            raise InvalidRequest(f"{hold.space}/{hold.key} does not belong to shard {item.shard}")
         if item.shard not in self._replicas or self._files.no_room:
             return  # the leader retries, and can usually proceed without this node
         before = self._files.find((hold.space, hold.key), hold.upload)

@@ -95,11 +95,11 @@ class ConfigurationChanges:
     def held(self, shard: ShardId, now_ms: float) -> str:
         """Return the reason why the placement controller must not change a shard now, or an empty string."""
         if now_ms <= self._by_hand.get(shard, -math.inf):
-            return "somebody changes it by hand"
+            return "an operator is changing it manually"
         self._by_hand.pop(shard, None)
         for node in self._replacing.get(shard, ()):
             if self._is_replaced(shard, node, now_ms):
-                return f"{node} gets a replica in place of one that it lost"
+                return f"{node} is replacing a replica that it lost"
         self._replacing.pop(shard, None)
         return ""
 
@@ -175,7 +175,7 @@ class ConfigurationChanges:
         """
         index = self._leading(shard).raft.configured_index
         if decided_for not in (None, index):
-            raise StaleConfiguration(f"the newest configuration is that of entry {index}, not {decided_for}", index=index)
+            raise StaleConfiguration(f"the latest configuration is at index {index}, not {decided_for}", index=index)
         return self._move(shard, leaving, joining, now_ms, hands_over=False)
 
     def _move(
@@ -192,18 +192,18 @@ class ConfigurationChanges:
         self._check_nodes({joining} if joining is not None else set())
         if joining is not None and self._is_replaced(shard, joining, now_ms):
             # If a move took the replacement as its new replica, the lost replica would not be replaced.
-            return Step(Action.WAIT, f"{joining} gets a replica in place of one that it lost")
+            return Step(Action.WAIT, f"{joining} is replacing a replica that it lost")
         status = status_of(replica)
         step = next_step(status, leaving, joining, avoided)
         new = status.on(joining)
         if new is not None and new.replica in status.learners and not self._vouched(replica, new.node):
             # A new leader may not know yet that the node has lost a replica.
-            return Step(Action.WAIT, f"{joining} has not said yet that it lost no replica")
+            return Step(Action.WAIT, f"{joining} has not yet confirmed that its replica is intact")
         if new is not None and new.replica in status.learners and not self.has_files(replica, new.node, now_ms):
-            return Step(Action.WAIT, f"{joining} still fetches the files that documents name")
+            return Step(Action.WAIT, f"{joining} is still fetching the shard's large files")
         gives_up = leaving is not None and step.action in (Action.CHANGE, Action.TRANSFER) and not step.places
         if gives_up and self._waits_for_history(replica, status, leaving):
-            return Step(Action.WAIT, f"history is still on its way at {self._node}")
+            return Step(Action.WAIT, f"{self._node} is still transferring history")
         if gives_up and self._waits_for_split(replica):
             return Step(Action.WAIT, "the shard that was split off has not reported yet")
         try:
@@ -211,7 +211,7 @@ class ConfigurationChanges:
                 goal = ChangeConfiguration(step.voters, step.learners, step.places)
                 self._change(replica, status.index, goal, now_ms)
             elif step.action is Action.TRANSFER:
-                assert step.to is not None, "a transfer goes somewhere"
+                assert step.to is not None, "a transfer must have a target"
                 if not hands_over:
                     return Step(Action.WAIT, step.why)
                 self._transfer(replica, step.to, now_ms)
@@ -280,7 +280,7 @@ class ConfigurationChanges:
         self._check_nodes({node for _, node in goal.places})
         index = replica.raft.configured_index
         if index != expected_index:
-            raise StaleConfiguration(f"the newest configuration is that of entry {index}, not {expected_index}", index=index)
+            raise StaleConfiguration(f"the latest configuration is at index {index}, not {expected_index}", index=index)
         self._handle(replica, goal, now_ms)
 
     def _transfer(self, replica: ShardReplica, to: NodeId, now_ms: float) -> None:
@@ -288,7 +288,7 @@ class ConfigurationChanges:
         if successor is None:
             raise InvalidRequest(f"{to} holds no replica of shard {replica.id}")
         if to != self._node and to not in self._connected:  # the attempt would block writes until it timed out
-            raise Unavailable(f"{to} is out of reach of {self._node}, which leads shard {replica.id}")
+            raise Unavailable(f"{to} is unreachable from {self._node}, which leads shard {replica.id}")
         self._handle(replica, Transfer(successor), now_ms)
 
     def _handle(self, replica: ShardReplica, event: Event, now_ms: float) -> None:

@@ -190,8 +190,8 @@ class HistoryPuller:
         replica = search.replica
         peer = search.peer
         lacking = replica.stored.lacking
-        assert lacking is not None, "only what is lacking is asked for"
-        assert peer is not None, "somebody is asked"
+        assert lacking is not None, "only missing history is requested"
+        assert peer is not None, "a peer must be selected"
         search.patience.asked(now_ms)
         node = replica.members.node_of(peer)
         if node is not None:
@@ -199,7 +199,7 @@ class HistoryPuller:
             turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, lacking.after))
 
     def _refused(self, search: _Search, now_ms: float) -> None:
-        assert search.peer is not None, "somebody was asked"
+        assert search.peer is not None, "a request must be outstanding"
         search.refused |= {search.peer}
         search.peer = None
         del self._asking[search.replica.id]

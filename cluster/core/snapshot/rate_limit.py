@@ -23,8 +23,8 @@ class TokenBucket:
     __slots__ = ("_balance", "_burst", "_per_ms", "_since_ms", "charged")
 
     def __init__(self, bytes_per_second: float, burst_bytes: float, now_ms: float) -> None:
-        assert bytes_per_second > 0, "a rate is positive"
-        assert burst_bytes > 0, "a burst is positive"
+        assert bytes_per_second > 0, "the rate must be positive"
+        assert burst_bytes > 0, "the burst size must be positive"
         self._per_ms = bytes_per_second / 1000
         self._burst = float(burst_bytes)
         self._balance = float(burst_bytes)
@@ -59,7 +59,7 @@ class AdaptiveTimeout:
     __slots__ = ("_asked_ms", "_least_ms", "_most_ms", "_smoothed_ms", "repeats")
 
     def __init__(self, least_ms: float, most_ms: float) -> None:
-        assert 0 < least_ms <= most_ms, "patience has bounds"
+        assert 0 < least_ms <= most_ms, "the minimum timeout must be positive and at most the maximum"
         self._least_ms = least_ms
         self._most_ms = most_ms
         self._smoothed_ms = 0.0

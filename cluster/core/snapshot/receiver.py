@@ -113,7 +113,7 @@ class SnapshotReceiver:
         node = replica.members.node_of(incoming.sender)
         incoming.patience.asked(now_ms, again=again)
         if node is not None:
-            assert partial is not None, "a generation was begun"
+            assert partial is not None, "a partial snapshot must exist"
             head = (replica.id, replica.replica, incoming.sender, incoming.number)
             turn.send_after_sync(node, SnapshotPull(*head, partial.point, partial.after))
 
@@ -124,7 +124,7 @@ class SnapshotReceiver:
             _close(replica, chunk.sender, chunk.transfer, False, turn)
             return
         partial = replica.stored.partial
-        assert partial is not None, "a generation was begun"
+        assert partial is not None, "a partial snapshot must exist"
         if chunk.after != partial.after:
             return  # duplicate chunk
         incoming.patience.answered(now_ms)
@@ -154,7 +154,7 @@ class SnapshotReceiver:
         """
         end = decode_end(chunk.end)
         partial = replica.stored.partial
-        assert partial is not None, "a generation was begun"
+        assert partial is not None, "a partial snapshot must exist"
         if end is None or end.meta.index != partial.point:
             return False
         resets = replica.raft.needs_snapshot(end.meta)

@@ -168,4 +168,4 @@ def check_item(item: TransferItem | PullItem) -> None:
     elif isinstance(item, HistoryPull):
         numbers = [item.first, item.last]
     if any(not 0 <= number <= NUMBER_MAX for number in numbers):
-        raise InvalidRequest(f"numbers of a transfer are 0 to {NUMBER_MAX}")
+        raise InvalidRequest(f"numeric fields of a snapshot message must be between 0 and {NUMBER_MAX}")

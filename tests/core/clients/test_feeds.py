@@ -258,9 +258,10 @@ def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
     follower.page()
     for after in ("kw", "?", "é", follower.after[:-6], follower.after + "AAAA"):
         failure = failure_of(asked(client, after))
-        assert (failure.reason, failure.message) == ("INVALID_REQUEST", "`after` is no token of a feed")
+        assert failure.reason == "INVALID_REQUEST"
+        assert "feed token" in failure.message
     unknown = failure_of(asked(client, follower.after, "Losers"))
-    assert "no aggregate 'Losers', but Scores" in unknown.message
+    assert "no aggregate 'Losers'; available: Scores" in unknown.message
     _, other_client = started(cluster_id=b"another")
     other = failure_of(asked(other_client, follower.after))
     assert "another cluster" in other.message

@@ -60,7 +60,7 @@ def test_a_node_has_the_bundle_that_a_recovery_sends_in_parts(size: int) -> None
 
 def test_the_last_part_of_a_bundle_is_refused_without_the_earlier_ones() -> None:
     programs: Any = SimpleNamespace(missing=set())
-    with pytest.raises(InvalidRequest, match="not on this node"):
+    with pytest.raises(InvalidRequest, match="missing on this node"):
         BundleFetch(BundleStore(MemoryEngine()), Mock(), programs).install(b"two", [bundle_hash(b"one")], ReadyBuilder().batch)
 
 

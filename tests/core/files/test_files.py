@@ -384,7 +384,7 @@ def test_a_replica_moves_only_with_the_files_that_its_documents_name() -> None:
 
     world.run_until(moved)
     assert has(joining, sent["hash"])
-    assert f"{joining.name} still fetches the files that documents name" in waited
+    assert f"{joining.name} is still fetching the shard's large files" in waited
 
 
 def test_a_damaged_name_of_a_file_does_not_stop_a_move() -> None:

@@ -307,7 +307,7 @@ def test_a_new_leader_takes_no_learner_for_its_moves_before_its_node_has_spoken_
     transfer_to(world, successor)
     step = step_of(world, leaving, "n4")
     assert step is not None
-    assert (step.action, step.why) == (Action.WAIT, "n4 has not said yet that it lost no replica")
+    assert (step.action, step.why) == (Action.WAIT, "n4 has not yet confirmed that its replica is intact")
     world.send = send  # type: ignore[method-assign]
     move(world, leaving, "n4")
     assert leaving not in holders(world)

@@ -311,7 +311,7 @@ def test_the_controller_learns_when_a_passing_state_ends() -> None:
         """An operator repeats the command for a move that was done long ago."""
         assert leader.core.changes.move_step(shard, away, leader.name, world.now_ms).action is Action.DONE
         now = plan(world)
-        return now is not None and any("by hand" in each.why for each in now.shards.values())
+        return now is not None and any("manually" in each.why for each in now.shards.values())
 
     world.run_until(told)
     world.run(DONE_BY_HAND_MS + 3_000)

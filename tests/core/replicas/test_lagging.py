@@ -91,7 +91,7 @@ def test_frames_that_do_not_decode_are_counted_for_each_peer() -> None:
     world.run(2 * SECONDS)
     unreadable = follower.core.unreadable[leader.name]
     assert unreadable.total > 0
-    assert "raft frame" in unreadable.why
+    assert "Raft frame" in unreadable.why
     assert set(follower.core.unreadable) == {leader.name}
     assert other.core.unreadable == {}
 

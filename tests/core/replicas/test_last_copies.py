@@ -117,7 +117,7 @@ def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log(
     split = plan_recovery([survey(replica(1, 202, ("n1",), HALF, fork=201), replica(2, 150, voters, HASH_SPACE))], LOST)
     split.check_within(agreed)
     for less in (survey(replica(1, 199, voters, HASH_SPACE)), survey(replica(1, 200, voters, HALF))):
-        with pytest.raises(NothingSurvives, match="less of shard"):
+        with pytest.raises(NothingSurvives, match="less data of shard"):
             plan_recovery([less], LOST).check_within(agreed)
 
 

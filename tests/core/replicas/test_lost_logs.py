@@ -223,7 +223,7 @@ def test_a_move_to_where_a_lost_replica_is_being_replaced_waits_and_then_is_refu
         assert leader.core.changes.move_step(SHARD, other.name, victim.name, world.now_ms) == waits
         world.run(20)
     world.run(1_100)
-    with pytest.raises(InvalidRequest, match="holds a voter"):
+    with pytest.raises(InvalidRequest, match="already a voter"):
         leader.core.changes.move_step(SHARD, other.name, victim.name, world.now_ms)
     assert len(leader.core.replicas[SHARD].raft.configuration.voters) == 3
     check_whole(world, leader.name)

@@ -151,7 +151,7 @@ def test_lost_nodes_that_come_back_are_told_and_elect_nobody() -> None:
     for node in returned:
         node.boot()
     world.run_until(lambda: all(node.core.fenced for node in returned), within_ms=200)
-    assert all("declared lost" in node.core.fenced for node in returned)
+    assert all("permanently lost" in node.core.fenced for node in returned)
     assert not any(replica.leads for node in returned for replica in node.core.replicas.values())
     assert world.client("n1").insist(Kind.SEND, "a", "add", {"amount": 3}).index == 4
 
@@ -396,11 +396,11 @@ def test_a_node_that_answers_is_not_lost() -> None:
     world = written()
     lose(world, "n2")
     before = unchanged(world)
-    with pytest.raises(NodeAlive, match="n3 is not lost: it answers"):
+    with pytest.raises(NodeAlive, match="n3 is not lost: it is responding"):
         planned(world, "n2", "n3")
-    with pytest.raises(NodeAlive, match="n3 is not lost: n1 hears it"):
+    with pytest.raises(NodeAlive, match="n3 is not lost: n1 can still reach it"):
         planned(world, "n2", "n3", seen_by=["n1"])
-    with pytest.raises(NodeAlive, match="n1 hears it"):
+    with pytest.raises(NodeAlive, match="n3 is not lost"):
         world.nodes[NodeId("n1")].core.recovery.bar(names("n2", "n3"))
     assert unchanged(world) == before
 
@@ -436,7 +436,7 @@ def test_a_node_refuses_what_its_own_knowledge_contradicts() -> None:
 
 def test_a_recovery_must_name_every_silent_node() -> None:
     world = bereft()
-    with pytest.raises(LossIncomplete, match="shard 0 also lacks n3: start it"):
+    with pytest.raises(LossIncomplete, match="shard 0 is also missing n3: start it"):
         planned(world, "n2")
 
 

@@ -107,7 +107,7 @@ def test_an_unsaved_damaged_entry_ends_the_log_and_newer_records_stay():
     world.run(2_000)
     order = recover(world, *LOST).shards[1]
     assert order.kept == (0, last - 5)
-    assert f"the log on n1 is damaged: its entries {last - 4} to {last} are deleted" in order.caution
+    assert f"the log on n1 is corrupt: its entries {last - 4} to {last} are deleted" in order.caution
     add(world, "b", 1)
     assert (total(world, "a"), total(world, "b")) == (2, 4)
 
@@ -338,7 +338,7 @@ def test_a_later_plan_keeps_the_term_and_the_records_of_the_agreed_one():
     agreed = plan_recovery([survey(source)], LOST)
     agreed.check_within(agreed)
     for less in (replace(source, last_term=4, last_index=140), replace(source, saved=120)):
-        with pytest.raises(NothingSurvives, match="less of shard 1"):
+        with pytest.raises(NothingSurvives, match="less data of shard 1"):
             plan_recovery([survey(less)], LOST).check_within(agreed)
 
 
@@ -347,7 +347,7 @@ def test_a_later_plan_forfeits_only_the_copies_that_the_agreed_one_names():
     agreed, later = (RecoveryPlan((), True, True, (two_survivors(source, replace(other, saved=at)),)) for at in (0, 130))
     assert "copy its data directory" in later.shards[0].caution
     later.check_within(later)
-    with pytest.raises(NothingSurvives, match="n4 has turned out to have more of shard 1"):
+    with pytest.raises(NothingSurvives, match="n4 has more entries of shard 1"):
         later.check_within(agreed)
 
 
