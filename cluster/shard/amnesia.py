@@ -34,7 +34,7 @@ class AmnesiaNote(Struct, frozen=True, array_like=True):
     bound: LogIndex
 
 
-_decode_note = of_msgpack(AmnesiaNote, StorageDamaged, "the note of a power loss does not decode")
+_decode_note = of_msgpack(AmnesiaNote, StorageDamaged, "cannot decode the stored power loss bound")
 
 
 class Amnesia:

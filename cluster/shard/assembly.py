@@ -150,7 +150,7 @@ def open_replica(
     stored = StoredShard(records, history, log, cache, around.programs, around.files)
     if (saved := max(cache.newest_saved, cache.written_through)) > stored.newest_entry:
         ends = f"the log of shard {shard.shard} ends at entry {log.last_index}"
-        raise StorageDamaged(f"{ends}, but a record contains entry {saved}", shard=shard.shard)
+        raise StorageDamaged(f"{ends}, but a checkpoint includes entry {saved}", shard=shard.shard)
     applied = log.snapshot.index
     config = around.raft
     if shard.shard == SYSTEM_SHARD:  # every node waits for changes to the cluster metadata

@@ -134,7 +134,9 @@ def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: Read
         return  # the document will apply the isolation when it catches up
     record = replica.cache.record(document)
     if record is not None and decode_head(record).epoch < isolation.epoch:
-        replica.health = replica.health.after(HealthEvent.STATE_WRONG, "it had applied a command that is isolated now")
+        replica.health = replica.health.after(
+            HealthEvent.STATE_WRONG, "the replica applied a command that has since been isolated"
+        )
         replica.stored.replace_history(document, isolation, replica.applied, turn.batch)
         replica.request_tracker.answer_all(turn)
 

@@ -57,7 +57,7 @@ class IsolationNote(Struct, frozen=True, array_like=True):
     promises: tuple[Promise, ...] = ()
 
 
-_decode_note = of_msgpack(IsolationNote, StorageDamaged, "the note of isolated commands does not decode")
+_decode_note = of_msgpack(IsolationNote, StorageDamaged, "cannot decode the stored isolations")
 
 
 def logged_in(run: Run) -> list[LoggedIsolation]:
@@ -143,7 +143,7 @@ class Isolations:
         held |= {each.offset for each in self.promises if (each.index, each.term, each.abort) == (index, term, None)}
         if undecided := held - decided.keys():
             offset = min(undecided)
-            raise ApplyHalted(f"the isolation of command {offset} has begun, and is not committed", suspect=offset)
+            raise ApplyHalted(f"the isolation of command {offset} has started but is not committed yet", suspect=offset)
         return decided
 
     def undecided_aborts(self, index: LogIndex, term: Term, commit: LogIndex) -> dict[int, Abort]:

@@ -33,7 +33,7 @@ They must give up before the leader, or one might finish a command that the lead
 RETRY_PATIENCE: Final = 8.0
 """The limit multiplier for retrying a command that another replica has finished."""
 READ_BYTES: Final = 256 * 1024
-SPLIT_WAITS: Final = "a split waits for a parked document"
+SPLIT_WAITS: Final = "a split is waiting for a parked document"
 
 
 def patience_of(replica: ShardReplica) -> float:
@@ -94,7 +94,7 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
     """Apply the next entry to a parked document. Return False if one of its commands parked it again."""
     index, live, applier = parked.next_index, parked.live, parked.applier
     assert live is not None, "the document is loaded"
-    assert applier is not None, "it is made with the document"
+    assert applier is not None, "the applier is created with the document"
     if not payload:
         if (lineage := replica.raft.configuration_at(index).lineage).forks:
             raise_epoch(live, lineage)
@@ -116,5 +116,5 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
 
 def giving_up(parked: Parked) -> ApplyHalted:
     """Return the error that halts a replica which cannot finish a command. It is rebuilt from a replica that finished it."""
-    message = f"a command of {parked.id} exceeds this node's limit of {parked.cause.limit}, but not that of another replica"
+    message = f"a command of {parked.id} exceeded this node's {parked.cause.limit} limit, but finished on another replica"
     return ApplyHalted(message, suspect=parked.command.offset)

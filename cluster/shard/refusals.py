@@ -7,19 +7,19 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Failure, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 
-UNREADABLE = Unavailable("this replica cannot read its state and leaves it to another", retry_after_ms=100)
+UNREADABLE = Unavailable("this replica cannot read its stored state; retry to reach another replica", retry_after_ms=100)
 """The client's error for an unreadable checkpoint. It has no details, because another replica can serve the retry."""
 
 
 def silent_gateway() -> Unavailable:
     """Return the error that ends a watch whose gateway is unresponsive. The gateway reopens the watch when it reconnects."""
-    return Unavailable("nothing is heard of the gateway's node", retry_after_ms=20)
+    return Unavailable("the gateway's node is not responding to heartbeats", retry_after_ms=20)
 
 
 def compared() -> Unavailable:
     """Return the error for a document that is held, either because its replicas have diverged or because it is parked."""
     return Unavailable(
-        "the document is parked, or is being compared with its other replicas",
+        "the document is parked, or is being compared between its replicas",
         retry_after_ms=20,
     )
 
@@ -53,4 +53,4 @@ def refuse_all(asked: list[tuple[StreamKey, list[Operation]]], error: ClusterErr
 def redirect(reads: list[tuple[StreamKey, Operation]], leader: str, turn: ReadyBuilder) -> None:
     """Respond to these reads with NotLeader. `leader` is empty if the leader is unknown."""
     for stream, operation in reads:
-        refuse(stream, operation, NotLeader("this replica does not lead", leader=leader), turn)
+        refuse(stream, operation, NotLeader("this replica is not the leader", leader=leader), turn)

@@ -84,11 +84,11 @@ def why_log_is_lost(raft: Raft, item: LogShortItem) -> str:
     if raft.last_index < item.acknowledged:
         found = f"its log ends at {raft.last_index}"
     elif 0 < _term_at(raft, item.acknowledged) < item.entry_term:
-        found = "its log has an older one there"
+        found = "its log has an entry from an earlier term at that index"
     else:
         return ""
     who = f"replica {raft.replica} of shard {item.shard}"
-    return f"{who} acknowledged entry {item.acknowledged} but {found}: its disk lost what was synced"
+    return f"{who} acknowledged entry {item.acknowledged} but {found}: its disk has lost synced writes"
 
 
 def is_on_disk(error: StorageDamaged) -> bool:

@@ -630,7 +630,9 @@ class ShardReplica:
         """
         self.health = self.health.after(HealthEvent.DIVERGENCE_FOUND, what)
         self.request_tracker.refuse_reads(turn)
-        self.fanout.end_document(document, PositionRewound(f"{document} is taken over from its other replicas"), turn)
+        self.fanout.end_document(
+            document, PositionRewound(f"{document} has diverged on this replica and is being repaired from the others"), turn
+        )
 
     def _note_damage(self, turn: ReadyBuilder) -> None:
         """Escalate unreadable state or unrunnable code to the whole replica. The operations that hit it have already failed."""
@@ -673,7 +675,9 @@ class ShardReplica:
         has a state that no other replica will reach, so its state is replaced.
         """
         if isolated and any(item.shard == self.id and item.index <= self.raft.applied_index for item in isolated):
-            self.health = self.health.after(HealthEvent.STATE_WRONG, "it had passed a command that is isolated now")
+            self.health = self.health.after(
+                HealthEvent.STATE_WRONG, "the replica applied past a command that has since been isolated"
+            )
         waited = not self.health.may_apply
         if not self.health.may_vote:
             self.retry_apply()

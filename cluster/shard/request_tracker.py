@@ -432,7 +432,7 @@ class RequestTracker:
             if waiting is not None:
                 self._cancelled(stream, waiting)
         elif operation.kind not in READ_KINDS or operation.consistency not in CONSISTENCIES:
-            error = InvalidRequest(f"no operation has kind {operation.kind} and consistency {operation.consistency}")
+            error = InvalidRequest(f"unsupported operation: kind {operation.kind} with consistency {operation.consistency}")
             refuse(stream, operation, error, turn)
         elif operation.kind == Kind.READ and operation.consistency != Consistency.LINEARIZABLE:
             is_member = self._replica.is_member
@@ -473,7 +473,7 @@ class RequestTracker:
     def _await_confirmation(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
         """Queue a read, or the rejection of a command, until leadership is confirmed."""
         if not self._reads.add(stream, operation):
-            refuse(stream, operation, Overloaded("too many reads wait", retry_after_ms=50), turn)
+            refuse(stream, operation, Overloaded("too many reads are queued", retry_after_ms=50), turn)
 
     # -- commands ----------------------------------------------------------------------------------------------------
 
@@ -564,7 +564,7 @@ class RequestTracker:
         admission.wake(now_ms)
         admission.add(arrived, now_ms)
         for stream, operation, retry_after_ms in admission.refuse(now_ms):
-            error = Overloaded("too many commands wait to be applied", retry_after_ms=retry_after_ms, bound="wait_ms_max")
+            error = Overloaded("too many commands are queued", retry_after_ms=retry_after_ms, bound="wait_ms_max")
             refuse(stream, operation, error, turn)
         return admission.take(now_ms) if admission.ready(self._replica.applied) else NO_ITEMS
 
@@ -590,18 +590,18 @@ class RequestTracker:
         if self.led_term is None:
             return Unavailable("the new leader is catching up", retry_after_ms=20)
         if replica.health.stalled:
-            return CodeMissing(f"shard {replica.id} waits: {replica.health.stalled}", retry_after_ms=100)
+            return CodeMissing(f"shard {replica.id} is stalled: {replica.health.stalled}", retry_after_ms=100)
         if replica.health.no_room:
             return StorageFull(replica.health.no_room, retry_after_ms=1000)
         if self._proposals.full:
-            return Overloaded("too many commands wait to be applied", retry_after_ms=50, bound="commands_waiting_max")
+            return Overloaded("too many commands are queued", retry_after_ms=50, bound="commands_waiting_max")
         return None
 
     def _not_leader(self) -> ClusterError:
         replica = self._replica
         if cause := replica.health.halted or replica.health.failed:
             return Unavailable(f"shard {replica.id} is halted on this node: {cause}", retry_after_ms=500)
-        message = f"node {replica.node} does not lead shard {replica.id}"
+        message = f"node {replica.node} is not the leader of shard {replica.id}"
         return NotLeader(message, leader=replica.leader_node or "", shard=replica.id)
 
     def _note_proposed(self, proposed: Proposed) -> None:
@@ -615,7 +615,7 @@ class RequestTracker:
     def proposed_at(self, index: LogIndex, term: Term) -> Proposed | None:
         """Return the proposal for entry `index`, which is about to be applied, or None if this replica did not propose it."""
         proposed = self._proposals.at(index)
-        assert proposed is None or proposed.term == term, "what this leader proposed is what was committed"
+        assert proposed is None or proposed.term == term, "the committed entry must be the one that this leader proposed"
         if proposed is not None:
             self._shared.shares.began_ms = self._shared.shares.clock()
         return proposed
@@ -702,8 +702,8 @@ class RequestTracker:
                     raise self._not_leader()
                 if self._replica.archive is None:
                     raise Unavailable(
-                        f"{operation.space}/{operation.key} is in the archive, and node {self._replica.node} has none: set "
-                        "the same `archive` on all nodes",
+                        f"{operation.space}/{operation.key} is in the archive, but node {self._replica.node} has no archive; "
+                        "set the same `archive` on all nodes",
                         retry_after_ms=1_000,
                     )
                 self.get_cold_storage().wait(stream, operation)
@@ -944,7 +944,7 @@ class RequestTracker:
 
     def _serve_created(self, replies: list[Reply], turn: ReadyBuilder) -> None:
         """Queue the reads whose document has been created. `replies` are the responses to the leader's own commands."""
-        assert self._creations is not None, "only called while something is created"
+        assert self._creations is not None, "a creation is in progress"
         for (stream, operation), failure in self._creations.concluded(replies):
             if failure is not None:
                 turn.reply(stream, Reply(operation.id, 0, 0, b"", failure))

@@ -90,7 +90,7 @@ class Salvage:
         if self.saved > self.last_index or self.applied > log.last_index:
             self._cut = self.applied  # the log no longer leads to these checkpoints, so new replicas need a snapshot
         if line > self.configuration.lineage.line or (self.saved > self.last_index and not self._cut):
-            raise StorageDamaged(f"the log of shard {shard} lacks entries without which its records are useless", shard=shard)
+            raise StorageDamaged(f"the log of shard {shard} is missing entries that its checkpoints depend on", shard=shard)
 
     def _read(self, log: ShardLog) -> list[LogIndex]:
         """Scan the log, and return the indexes of the corrupt entries up to the first one after `applied`."""

@@ -65,17 +65,17 @@ def obstacle(replica: ShardReplica) -> str:
     if not replica.serves or replica.request_tracker.led_term is None or not replica.health.may_propose:
         return "its leader is catching up"
     if replica.request_tracker.splitting:
-        return "the entry is on its way"
+        return "the split entry is in flight"
     if staging is None or not staging.ready:
         return "documents are being copied"
     if raft.committed_configured_index != raft.configured_index or raft.configuration.outgoing:
         return "its replicas are changing"
     if raft.transferring_to is not None:
-        return "it is being handed over"
+        return "a leadership transfer is in progress"
     if replica.stored.expects_history:  # otherwise no replica of the child might have the full history
-        return "its leader still gets history"
+        return "its leader is still receiving history"
     if replica.cache.held:
-        return "documents are parked, or compared with those of other replicas"
+        return "documents are parked, or are being compared between replicas"
     return ""
 
 

@@ -59,6 +59,6 @@ async def test_thaw_names_unreachable_nodes_and_fails_if_the_chosen_node_is_one(
 async def test_thaw_of_a_document_that_is_not_frozen_is_refused(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         tell(nodes)
-        nodes[0].answers["ThawDocument"] = [InvalidRequest("the document is not frozen at its shard's leader")]
+        nodes[0].answers["ThawDocument"] = [InvalidRequest("the document is not frozen on its shard's leader")]
         refused = await typed(nodes[0], tmp_path, *THAW)
         assert (refused.code, "not frozen" in refused.json["error"]["message"]) == (Exit.REFUSED, True)

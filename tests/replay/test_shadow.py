@@ -347,7 +347,7 @@ def test_alarms_run_with_both_codes() -> None:
     lived.pass_time(7_000)
     assert told(lived.under(BELL.replace("version=1", "version=2"))) == []
     found = told(lived.under(BELL.replace("version=1", "version=2").replace("seconds=seconds", "seconds=2 * seconds")))
-    assert found[0] == ("1.3", "effect", "an alarm", "rang", "is not due")
+    assert found[0] == ("1.3", "effect", "an alarm", "fired", "is not due")
     found = told(lived.under(BELL.replace("version=1", "version=2").replace("+= times", "+= 2 * times")))
     assert ("1.3", "effect", "rung", "1", "2") in found
 

@@ -207,6 +207,6 @@ def test_a_log_line_names_no_key_and_an_operator_sees_the_path() -> None:
     )
     line = report.told()
     assert "ann@acme" not in line
-    for part in ("clinic/ward", "command 1.5", "'admit'", "'patients'", "n1,n3", "n2", "majority", "healing", "contradicted"):
+    for part in ("clinic/ward", "command 1.5", "'admit'", "'patients'", "n1,n3", "n2", "majority", "healing", "incorrect"):
         assert part in line
     assert report.wrong == (NodeId("n2"),)

@@ -78,8 +78,8 @@ def file(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("what", "policy", "denied"),
     [
-        ("gate", "enter", "the document's gate failed"),
-        ("allow", "may_act", "the document admits you, but the `allow` policy of this handler failed"),
+        ("gate", "enter", "gate raised an error"),
+        ("allow", "may_act", "`allow` policy raised an error"),
         ("event", "may_hear", ""),
         ("presence", "may_see_seats", ""),
     ],

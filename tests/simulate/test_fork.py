@@ -145,15 +145,15 @@ def test_a_fork_has_nothing_armed_and_calls_nobody_a_second_time() -> None:
 def test_an_invalid_fork_order_creates_nothing(game: Simulation) -> None:
     history, copy = game.history(), DocumentId(game.space, "copy")
     wrong: list[tuple[dict[str, Any], str]] = [
-        (order(history, state=base64.b64encode(b"nothing").decode()), "no state"),
+        (order(history, state=base64.b64encode(b"nothing").decode()), "invalid document state"),
         (order(history, state=base64.b64encode(b"\x81\xa1x\x01").decode()), "cannot be loaded"),
-        (order(history, position=[0, 0]), "the position"),
-        ({"source": "x"}, "orders no fork"),
+        (order(history, position=[0, 0]), "position"),
+        ({"source": "x"}, "invalid fork request"),
     ]
     for told, why in wrong:
         with pytest.raises(InvalidRequest, match=why):
             game.node.operator(Kind.FORK, copy, "root@acme", told)
-    with pytest.raises(CodeMissing, match="has not heard"):  # a leader cannot know that it was never deployed
+    with pytest.raises(CodeMissing, match="is deployed"):  # a leader cannot know that it was never deployed
         game.node.operator(Kind.FORK, copy, "root@acme", order(history, code="00" * 32))
     assert game.node.document(copy).epoch == 0
 

@@ -212,7 +212,7 @@ def test_whom_the_gate_admits_and_a_policy_refuses_is_told_which_of_them_it_was(
         with pytest.raises(PermissionDenied, match="`allow` policy") as refused:
             ask()
         assert refused.value.details["by"] == "allow"
-    with pytest.raises(PermissionDenied, match="does not let you delete it"):
+    with pytest.raises(PermissionDenied, match="not allowed to delete"):
         Visitor.delete(ben)
     assert made.replay().equal
 

@@ -34,16 +34,16 @@ Origin = tuple[StreamKey, int]
 
 
 DENIED_BY: Final = {
-    "": "the document's gate says no",
+    "": "the document's gate denied access",
     "allow": NOT_ALLOWED,
-    "delete": "the document does not let you delete it",
+    "delete": "you are not allowed to delete this document",
 }
 _FAILED: Final = {
-    "": "the document's gate failed",
-    "allow": "the document admits you, but the `allow` policy of this handler failed",
+    "": "the document's gate raised an error",
+    "allow": "you have access to the document, but this handler's `allow` policy raised an error",
 }
 
-_KEPT: Final = "; your answer is kept, and the document tries again to go on with it"
+_KEPT: Final = "; your answer was stored, and the document will retry processing it"
 
 
 def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
@@ -117,15 +117,21 @@ def reply_to_verdict(
         return Reply(operation, stored.epoch, stored.index, body, failure_of_outcome(kind, stored.code, body))
     error: ClusterError
     if verdict is Verdict.INVALID:
-        error = InvalidRequest("a sequence is not negative")
+        error = InvalidRequest("the sequence number must not be negative")
     elif verdict is Verdict.REUSED:
-        error = KeyReused("this sequence or key was used before with a different payload", expected=expected)
+        error = KeyReused(
+            "this sequence number or idempotency key was already used with a different payload", expected=expected
+        )
     elif verdict is Verdict.GAP:
-        error = SequenceGap(f"the session's next sequence here is {expected}", expected=expected)
+        error = SequenceGap(f"the session's next sequence number for this document must be {expected}", expected=expected)
     elif verdict is Verdict.FORGOTTEN:
-        error = OutcomeUnknown("this idempotency key was used before, and its answer is no longer kept", key="forgotten")
+        error = OutcomeUnknown("this idempotency key was already used, and its response is no longer stored", key="forgotten")
     elif verdict is Verdict.FULL:
-        error = Overloaded("the document got too many idempotency keys in a short time", retry_after_ms=1_000, bound="keys_max")
+        error = Overloaded(
+            "the document has received too many idempotency keys in a short time", retry_after_ms=1_000, bound="keys_max"
+        )
     else:
-        error = OutcomeUnknown("the session's memory of this command is gone", expected=expected)
+        error = OutcomeUnknown(
+            "the outcome of this command is unknown, because the session no longer stores it", expected=expected
+        )
     return Reply(operation, live.epoch, live.index, b"", failure_of(error))

@@ -116,18 +116,18 @@ def answer(leader: Leader, operation: Operation) -> Draft:
     ask = given.get("ask")
     refuses = given.keys() == _REFUSAL_MEMBERS and isinstance(given["refused"], str)
     if not (refuses or given.keys() == _ANSWER_MEMBERS) or not isinstance(ask, str):
-        raise InvalidPayload("an answer has `ask`, the id of what it answers, and `value`")
+        raise InvalidPayload("an answer must have the fields `ask` (the ID of the ask) and `value`")
     live = leader.find(operation)
     pending = None if live is None or live.instance is None else live.instance.pending
     if refuses:
         if pending is not None and not pending.takes_refusals:
-            raise InvalidPayload("the document's code is of a release before 0.3, which takes answers only: deploy it again")
+            raise InvalidPayload("cannot refuse the ask: the document's code predates release 0.3; deploy it again")
         return Draft(ANSWER_CHANNEL, encode({"ask": respelled(None, ask), "refused": given["refused"]}), code_hash)
     kind = None if pending is None else pending.answer_type(ask)
     try:
         canonical = encode({"ask": respelled(None, ask), "value": readable(kind, given["value"])})
     except (TypeError, ValueError) as error:
-        raise InvalidPayload(f"the answer: {error}", field="value") from None
+        raise InvalidPayload(f"invalid answer: {error}", field="value") from None
     return Draft(ANSWER_CHANNEL, canonical, code_hash)
 
 

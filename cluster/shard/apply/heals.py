@@ -46,7 +46,7 @@ class HealOrder(Struct, frozen=True, forbid_unknown_fields=True):
     reason: str
 
 
-order_of: Final = of_json(HealOrder, InvalidRequest, "the payload is not a heal")
+order_of: Final = of_json(HealOrder, InvalidRequest, "invalid heal payload")
 
 
 def command(document: DocumentId, majority: DocumentCheckpoint, epoch: int, reason: str) -> LogCommand:

@@ -68,8 +68,8 @@ class UnshelveOrder(Struct, frozen=True, array_like=True):
 _encode = msgspec.msgpack.Encoder().encode
 _decode_fields = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _FIELDS: Final = DocumentCheckpoint.__struct_fields__
-_decode_order = of_msgpack(ShelveOrder, StorageDamaged, "a committed command does not decode")
-_decode_return = of_msgpack(UnshelveOrder, StorageDamaged, "a committed command does not decode")
+_decode_order = of_msgpack(ShelveOrder, StorageDamaged, "cannot decode a committed command")
+_decode_return = of_msgpack(UnshelveOrder, StorageDamaged, "cannot decode a committed command")
 _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
 """The first byte of an encoded `UnshelveOrder`, which gives the array's length. Checkpoints are longer arrays."""
 
@@ -80,7 +80,7 @@ _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
 def whole_record(stub: DocumentCheckpoint, body: bytes) -> bytes:
     """Combine a stub with its checkpoint `body` from the pack. Raises StorageDamaged if their chains differ."""
     if decode_record(body).chain != stub.chain:
-        raise StorageDamaged("it has another past")
+        raise StorageDamaged("the archived checkpoint has a different hash chain than its stub")
     fields = _decode_fields(body)
     for name in ("applied_through", "epoch", "index", "upgraded_index", "upgrade_failed"):
         fields[_FIELDS.index(name)] = msgspec.Raw(_encode(getattr(stub, name)))

@@ -55,4 +55,4 @@ class Question(Struct, frozen=True, array_like=True):
 
 encode = msgspec.msgpack.Encoder().encode
 decode_memory = msgspec.msgpack.Decoder(Memory).decode
-decode_question = of_msgpack(Question, InvalidRequest, "that asks for no item")
+decode_question = of_msgpack(Question, InvalidRequest, "invalid query about an outgoing message")

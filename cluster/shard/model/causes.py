@@ -49,7 +49,7 @@ class _EntryCauses(Struct, array_like=True, frozen=True):
     causes: list[Cause] | UnsetType | None = UNSET
 
 
-_decode_causes = of_msgpack(_EntryCauses, StorageDamaged, "a committed entry does not decode")
+_decode_causes = of_msgpack(_EntryCauses, StorageDamaged, "cannot decode a committed entry")
 
 
 def cause_at(cache: DocumentCache, index: int) -> Cause:

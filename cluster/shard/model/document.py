@@ -110,8 +110,8 @@ class CheckpointHead(Struct, array_like=True, frozen=True, gc=False):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decode_record = of_msgpack(DocumentCheckpoint, StorageDamaged, "a document record does not decode")
-decode_head = of_msgpack(CheckpointHead, StorageDamaged, "a document record does not decode")
+_decode_record = of_msgpack(DocumentCheckpoint, StorageDamaged, "cannot decode a document checkpoint")
+decode_head = of_msgpack(CheckpointHead, StorageDamaged, "cannot decode a document checkpoint")
 """Decodes only the header of a checkpoint, for scans over many of them."""
 _payload = attrgetter("payload")
 _header = attrgetter("kind", "channel", "principal")
@@ -139,7 +139,7 @@ def decode_record(body: bytes) -> DocumentCheckpoint:
     """Decode a checkpoint. Raises StorageDamaged."""
     record = _decode_record(body)
     if record.format not in (RECORD_FORMAT, STUB_FORMAT):
-        raise StorageDamaged(f"record format {record.format} is neither {RECORD_FORMAT} nor {STUB_FORMAT}")
+        raise StorageDamaged(f"unsupported checkpoint format {record.format}: expected {RECORD_FORMAT} or {STUB_FORMAT}")
     return record
 
 
@@ -283,7 +283,7 @@ class LiveDocument:
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
         if record.runs:
-            assert program is not None, "a living document needs its code"
+            assert program is not None, "an existing document needs its code"
             live.program = program
             live.instance = program.load(document, record.state)
         live.stored_waiting = live.waiting

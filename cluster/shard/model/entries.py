@@ -306,13 +306,13 @@ _FIRST_ROW_MARK = 0x90 | len(FirstRow.__struct_fields__)
 """The first byte of an encoded `FirstRow`, which gives the array's length."""
 
 _encoder = msgspec.msgpack.Encoder()
-_decode_entry = of_msgpack(Entry, StorageDamaged, "a committed entry does not decode")
-_decode_isolating = of_msgpack(IsolatingEntry, StorageDamaged, "a committed entry does not decode")
-_decode_time = of_msgpack(_EntryTime, StorageDamaged, "a committed entry does not decode")
-_decode_split = of_msgpack(SplitEntry, StorageDamaged, "a committed division does not decode")
-_decode_place = of_msgpack(_RowPlace, StorageDamaged, "a history row does not decode")
-decode_row = of_msgpack(HistoryRow, StorageDamaged, "a history row does not decode")
-decode_first_row = of_msgpack(FirstRow, StorageDamaged, "a history row does not decode")
+_decode_entry = of_msgpack(Entry, StorageDamaged, "cannot decode a committed entry")
+_decode_isolating = of_msgpack(IsolatingEntry, StorageDamaged, "cannot decode a committed entry")
+_decode_time = of_msgpack(_EntryTime, StorageDamaged, "cannot decode a committed entry")
+_decode_split = of_msgpack(SplitEntry, StorageDamaged, "cannot decode a committed split entry")
+_decode_place = of_msgpack(_RowPlace, StorageDamaged, "cannot decode a history row")
+decode_row = of_msgpack(HistoryRow, StorageDamaged, "cannot decode a history row")
+decode_first_row = of_msgpack(FirstRow, StorageDamaged, "cannot decode a history row")
 """Decodes a document's first history row, including the fields that other rows do not have."""
 
 
@@ -358,7 +358,7 @@ def decode_split(payload: bytes) -> SplitEntry:
 
 def _check_semantics(semantics: int) -> None:
     if semantics not in RULES:
-        raise StorageDamaged(f"an entry has semantics {semantics}; this release runs {SEMANTICS_MIN} to {SEMANTICS}")
+        raise StorageDamaged(f"an entry has log version {semantics}; this release supports {SEMANTICS_MIN} to {SEMANTICS}")
 
 
 def encode_row(row: HistoryRow) -> bytes:

@@ -55,4 +55,4 @@ class Parked:
     @property
     def refusal(self) -> DocumentParked:
         """The error for an operation on the document."""
-        return DocumentParked(f"{self.id} waits for the decision about an interrupted command", retry_after_ms=50)
+        return DocumentParked(f"{self.id} is parked until an interrupted command is aborted or retried", retry_after_ms=50)

@@ -76,29 +76,29 @@ class Uploads:
         if operation.upload in self._files.holds:
             raise UploadLost
         if size <= BLOB_BYTES_MAX:
-            raise InvalidRequest(f"a file of at most {BLOB_BYTES_MAX} bytes is sent with its message")
+            raise InvalidRequest(f"a file of at most {BLOB_BYTES_MAX} bytes must be sent inline with its message")
         if self._files.no_room:
             raise StorageFull(self._files.no_room, retry_after_ms=1000)
         file_max = FILE_BYTES if set_by is None or set_by.file_bytes_max is None else set_by.file_bytes_max
         if size > file_max:
-            raise TooLarge(f"the space takes files of at most {file_max} bytes, not {size}", limit="file_bytes_max")
+            raise TooLarge(f"the file has {size} bytes, but the space allows at most {file_max}", limit="file_bytes_max")
         files_max = FILES_BYTES if set_by is None or set_by.files_bytes_max is None else set_by.files_bytes_max
         promised = self._files.promised(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)
         free = files_max - sum({**named, **promised}.values()) - arriving - size
         if free < 0:
-            raise TooLarge(f"the files of a document have at most {files_max} bytes together", limit="files_bytes_max")
+            raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")
         own = [upload.size for upload in self._open.values() if upload.who == who]
         unnamed = self._files.unnamed_in(name, who)
         unnamed += sum(upload.size for (document, _), upload in self._open.items() if document == name and upload.who == who)
         if unnamed and unnamed + size > free:
             raise TooLarge(
-                f"the document does not name {unnamed} bytes that {who} has uploaded for it: use them first",
+                f"{who} has uploaded {unnamed} bytes that this document does not reference yet; use those files first",
                 limit="unnamed_bytes_max",
             )
         if self._files.unnamed[who] + sum(own) + size > UNNAMED_BYTES_MAX:
             raise TooLarge(
-                f"no document names {self._files.unnamed[who]} bytes that {who} has uploaded in the last hour: use them first",
+                f"{who} recently uploaded {self._files.unnamed[who]} bytes that no document references; use those files first",
                 limit="unnamed_bytes_max",
             )
         if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
@@ -135,7 +135,9 @@ class Uploads:
             return None
         data, number = operation.payload, operation.offset // part_bytes(upload.size, 0)
         if len(data) != part_bytes(upload.size, number):
-            raise InvalidRequest(f"part {number} of this file has {part_bytes(upload.size, number)} bytes, not {len(data)}")
+            raise InvalidRequest(
+                f"chunk {number} of this file must have {part_bytes(upload.size, number)} bytes, not {len(data)}"
+            )
         upload.heard_ms = now_ms
         upload.sha.update(data)
         upload.received += len(data)

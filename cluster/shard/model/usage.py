@@ -206,8 +206,8 @@ class Usage:
         if lease is None or not lease.limited or lease.used < lease.granted:
             return
         if lease.closed:
-            raise BalanceExhausted(f"the balance of space {space} is used up; reads go on", space=space)
+            raise BalanceExhausted(f"the balance of space {space} is exhausted; only reads are allowed", space=space)
         if lease.wanting:
             self.wanting[space] = None
         if lease.used - lease.granted >= self.lease_steps:
-            raise Unavailable(f"the account of space {space} does not answer", retry_after_ms=WAIT_MS)
+            raise Unavailable(f"the balance account of space {space} is not responding", retry_after_ms=WAIT_MS)

@@ -53,7 +53,7 @@ class OldHistory:
         if first is None or row_time_ms(first.body) >= before_ms or not self._cache.owns(document.space, document.key):
             return
         row, last = decode_first_row(first.body), self._history.last(document)
-        assert last is not None, "there is a first one"
+        assert last is not None, "the history is not empty"
         unused = row_time_ms(last.body) < before_ms
         if unused and first == last and not row.record:
             return

@@ -238,7 +238,7 @@ class StoredShard:
 
     def clear_away(self, batch: Batch, heir_of: HeirOf) -> None:
         """Clean up the next slice of the data that a split has moved. Raises StorageDamaged."""
-        assert self.leaving is not None, "something is left"
+        assert self.leaving is not None, "a split has left data to clean up"
         if self.leaving.step(self._cache.generation, self._cache.interval, batch, heir_of):
             self.leaving = None
             self._records.interval = None
@@ -302,7 +302,7 @@ class StoredShard:
 
     def lower(self, point: LogIndex, turn: ReadyBuilder) -> None:
         """Lower the replay point to `point`, because the sender of the remaining checkpoints guarantees only that index."""
-        assert self.partial is not None, "a generation was begun"
+        assert self.partial is not None, "a snapshot transfer has started"
         if point < self.partial.point:
             self._note(msgspec.structs.replace(self.partial, point=point), turn.batch)
 
@@ -316,7 +316,7 @@ class StoredShard:
         doubted: whether the sender's checkpoints may be wrong.
         """
         partial = self.partial
-        assert partial is not None, "a generation was begun"
+        assert partial is not None, "a snapshot transfer has started"
         assert partial.generation != self._cache.generation, "the live generation is not overwritten"
         _check_rising(partial.after, pieces)
         for name, _ in pieces:
@@ -359,7 +359,7 @@ class StoredShard:
         missing.
         """
         partial = self.partial
-        assert partial is not None, "a generation was received"
+        assert partial is not None, "a snapshot was received"
         old = self._cache.generation
         self._records.set_generation(turn.batch, partial.generation)
         self._records.drop_generation(turn.batch, old)
@@ -375,7 +375,7 @@ class StoredShard:
         """Store received history rows, and record progress up to the name `after`. Raises InvalidName without changing
         anything.
         """
-        assert self.lacking is not None, "history was asked for"
+        assert self.lacking is not None, "history was requested"
         for name, _ in pieces:
             keys.check_history_name(name)
         last, erased, begun = None, LogIndex(0), True
@@ -423,12 +423,12 @@ class StoredShard:
         """Extend the missing range by an entry that only the shard's other replicas have, so that all history must come from
         them.
         """
-        assert self.lacking is not None, "some is lacking"
+        assert self.lacking is not None, "some history is missing"
         self._lack(self.lacking.first, LogIndex(self.lacking.last + 1), self.lacking.until_ms, turn.batch)
 
     def lack_only(self, first: LogIndex, last: LogIndex, turn: ReadyBuilder) -> None:
         """Narrow the missing range to (first, last], because the rest was handed over. This replica can now serve the rest."""
-        assert self.lacking is not None, "some is lacking"
+        assert self.lacking is not None, "some history is missing"
         first, last = max(first, self.lacking.first), min(last, self.lacking.last)
         self._note_lacking(msgspec.structs.replace(self.lacking, first=first, last=last) if first < last else None, turn.batch)
 
@@ -521,5 +521,5 @@ def _row_of(body: bytes) -> bytes:
 def _check_rising(after: bytes, pieces: list[Piece]) -> None:
     for name, _ in pieces:
         if name <= after:
-            raise InvalidName(f"record {name!r} does not follow {after!r}")
+            raise InvalidName(f"checkpoint {name!r} is out of order: it must follow {after!r}")
         after = name

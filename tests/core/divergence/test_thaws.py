@@ -151,11 +151,11 @@ def test_a_thaw_that_is_repeated_late_or_wrong_changes_nothing() -> None:
     chosen = followers_of(world)[0]
     right = order(chosen, 2)
     wrong: list[tuple[dict[str, object], str]] = [
-        (order(chosen, 1), "is in epoch 1 already"),
+        (order(chosen, 1), "already in epoch 1"),
         (order(chosen, 2, reason=" "), "reason"),
-        (order(chosen, 2, record=b"nothing"), "no record"),
-        (order(chosen, 2, record=b"x" * (thawing.RECORD_BYTES_MAX + 1)), "can be taken over"),
-        ({"epoch": 2}, "orders no thaw"),
+        (order(chosen, 2, record=b"nothing"), "invalid checkpoint"),
+        (order(chosen, 2, record=b"x" * (thawing.RECORD_BYTES_MAX + 1)), str(thawing.RECORD_BYTES_MAX)),
+        ({"epoch": 2}, "invalid thaw request"),
     ]
     for told, why in wrong:
         refused = failure_of(thaw(client, told))

@@ -319,7 +319,7 @@ def test_a_flow_that_has_failed_shows_it() -> None:
         stage.answer(BOB, "broken")
     (flow,) = stage.document.flows()
     assert (flow.failures, flow.error) == (1, error.value.details["error_id"])
-    assert "your answer is kept" in error.value.message
+    assert "answer was stored" in error.value.message
     assert flow.due == stage.document.now + timedelta(seconds=5)
 
 

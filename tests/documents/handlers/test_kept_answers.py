@@ -98,7 +98,7 @@ def paid(kind, how):
     ann = order.visitor("ann@acme")
     ann.begin(how=how)
     payment = next(ask for ask in order.visitor("bank@acme").asks() if ask.request == "pay")
-    with pytest.raises(HandlerFailed, match="your answer is kept"):
+    with pytest.raises(HandlerFailed, match="answer was stored"):
         payment.answer("r17")
     return order, ann
 

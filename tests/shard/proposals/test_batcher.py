@@ -172,7 +172,7 @@ def test_a_fork_from_an_impossible_position_is_refused(position: tuple[int, int]
     order = msgspec.json.encode(ForkOrder("tally/a", position, "", TALLY.hex(), state))
     refused, entries = ready().make_entries(Operation(1, Kind.FORK, "tally", "b", "root@acme", payload=order))
     assert [reply.failure and reply.failure.message for reply in refused] == [
-        "a fork names the document and the position that it was taken from"
+        "a fork must specify a valid source document and position"
     ]
     assert entries == []
 
