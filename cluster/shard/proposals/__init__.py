@@ -1,17 +1,17 @@
-"""Commands on their way into the log, at the leader.
+"""The leader's write path: everything that happens to a command before it enters the log.
 
-admission     decides which commands come next, and which would wait for too long
-batcher       checks operations and puts them into entries
-uploaded_files  takes large files, and lets commands name them
-in_flight     entries that are proposed and not applied yet, and who waits for them
-leader_task          one thing that a leader does for its documents unasked
-leader_tasks        those that a leader has at the moment
-alarms        proposes commands for documents when their time has come
-links         follows what documents link to, and proposes what arrives
-outbox_relay  brings what documents send to others, and proposes what came of it
-delivery       decides how the next item of one document gets to another one
-dedup_gc    asks whom documents with many senders may forget
-cold_storage         who waits for documents of the archive, and the commands that move documents there and back
-asks          hands out open asks to workers
-ask_leases    which of them nobody may have now
+admission       fair queuing and load shedding for commands
+batcher         validates operations and batches them into entries
+uploaded_files  accepts large files and validates references to them
+in_flight       proposed entries that are not yet applied, and their waiting clients
+leader_task     the base class for background tasks that only a leader runs
+leader_tasks    the set of tasks that a leader is currently running
+alarms          proposes commands for due alarms and expired asks
+links           watches the sources of links and proposes their updates
+outbox_relay    delivers messages between documents and proposes the results
+delivery        the delivery state machine for one sender and one target
+dedup_gc        evicts senders from the deduplication tables of documents
+cold_storage    proposes offloads and reloads, and queues operations for cold documents
+asks            leases open asks to workers
+ask_leases      tracks which asks are leased or postponed
 """

@@ -1,16 +1,17 @@
-"""Decides which commands a leader proposes next, and which it refuses because they would wait for too long.
+"""Admission control: selects the commands that a leader proposes next, and rejects those that would wait too long.
 
-While few commands arrive and each is quick, nothing of this is asked. Otherwise they wait here, each for the turn of its space
-and its principal. An entry gets a slice of work: first from the space that has used least of the node's time lately, and there
-from the principal that has. So a single message waits for a slice, and not for all that somebody else has sent.
+Under light load, commands bypass this module. Otherwise they are queued by space and principal. Each entry gets one time slice
+of work, taken first from the space that has used the least of the node's time recently, and within that space from the
+principal that has used the least. A single message therefore waits for one slice, not for another client's whole backlog.
 
-The bound is time, because a number is wrong for cheap or for dear commands. How long a command takes is known once others like
-it have run. So nothing is refused before there was too much for a while, in which the estimates get better.
+The queue is bounded by estimated time, because no fixed count suits both cheap and expensive commands. A command's cost is
+known only after similar commands have run, so rejections start only after a sustained overload, during which the estimates
+improve.
 
 Invariants
-- The commands of one principal in one space leave in the order in which they came.
-- A refused command was never proposed.
-- Commands of the leader itself, of the cluster and of documents are never refused.
+- The commands of one principal in one space leave in arrival order.
+- A rejected command was never proposed.
+- Commands from the leader itself, from the cluster and from documents are never rejected.
 """
 
 from __future__ import annotations
@@ -31,35 +32,43 @@ from cluster.shard.messages.ready import NOBODY, StreamKey
 from cluster.shard.model.fair_shares import DEAR_MS, LEAST_MS, UNKNOWN_MS, Account, FairShareAccounting, raised
 
 SLICE_MS: Final = DEAR_MS
-"""An entry gets so much work, or one command that takes longer. The next one is proposed while it is applied."""
+"""The work budget of one entry, which a single long command may exceed.
+
+The next entry is proposed while this one is applied.
+"""
 CHEAP_MS: Final = 1.0
 CHEAP_SHARE: Final = 0.25
-"""A command that takes less counts for so much of its time in a slice. Large batches make such commands cheaper, and on a busy
-machine they take longer than they work."""
+"""A command that takes less than `CHEAP_MS` counts against the slice with this fraction of its time. Such commands get cheaper
+in large batches, and on a busy machine their elapsed time overstates their CPU time.
+"""
 TURN_MS: Final = 2.0
-"""A principal gets so much of it before others have their turn, or one command."""
+"""The quantum that a principal gets before others are served. It always covers at least one command."""
 WAIT_MS_MAX: Final = 2_000.0
-"""Commands that would wait for longer are refused. Clients give up after some seconds, so a longer queue is work for nobody."""
+"""Commands that would wait longer are rejected. Clients time out after a few seconds, so a longer queue is wasted work."""
 COMMANDS_MAX: Final = 65_536
-"""So many commands may wait, however cheap they are."""
+"""The maximum number of queued commands, however cheap they are."""
 COMMANDS_KEPT: Final = 4
-"""So many may always wait, however dear they are: mostly for each other."""
+"""This many commands may always be queued, however expensive they are: they mostly wait for each other."""
 PATIENCE_MS: Final = 250.0
 PATIENCE_ENTRIES: Final = 8
-"""Commands are refused once there have been too many for so long, and for so many entries. Each entry corrects what is known of
-their cost."""
+"""Rejections start once an overload has lasted both `PATIENCE_MS` and this many entries.
+
+Each entry refines the cost estimates.
+"""
 LOOK_MS: Final = 50.0
-"""How often the queue is measured."""
+"""The interval between measurements of the queue."""
 RETRY_MS_MIN: Final = 100
 SLOW_MS: Final = 10.0
-"""After an entry that took so long, even a few commands wait for their turn, for `ALERT_MS`."""
+"""After an entry takes this long, all commands go through the queue for `ALERT_MS`, even under light load."""
 ALERT_MS: Final = 5_000.0
 PACE_KEPT: Final = 0.5
-"""How much earlier entries count in the pace when one more is applied."""
+"""The decay factor that each applied entry applies to the moving average of the pace."""
 PACE_LEAST_MS: Final = 1.0
-"""An entry with less work tells how long a round takes, and not how fast work is done. Repeated commands make such entries."""
+"""Entries with less work are excluded from the pace, because they measure round-trip latency rather than throughput. Duplicate
+commands produce such entries.
+"""
 PACE_MAX: Final = 10.0
-"""A disk that hung once says little about the next entries."""
+"""Caps each sample of the pace, because a single disk stall does not predict the next entries."""
 
 Arrived = list[tuple[StreamKey, list[Operation]]]
 
@@ -68,7 +77,10 @@ _CLUSTER: Final = f"@{MOOT_AUTHORITY}"
 
 
 class Refused(NamedTuple):
-    """A command that would wait for too long. retry_after_ms: when its turn would be."""
+    """A command that was rejected because it would wait too long.
+
+    retry_after_ms: the estimated time until it would have been served.
+    """
 
     stream: StreamKey
     operation: Operation
@@ -76,7 +88,10 @@ class Refused(NamedTuple):
 
 
 class _Queue:
-    """Commands that wait. level_ms: see `Account`; it also has what was taken from here and is not charged yet."""
+    """The base class for a queue of commands that is scheduled by its recent usage.
+
+    level_ms: the usage level of the `Account`, plus the work that was dequeued but is not yet charged.
+    """
 
     __slots__ = ("account", "commands", "level_ms")
 
@@ -90,7 +105,10 @@ Q = TypeVar("Q", bound=_Queue)
 
 
 class _Order(Generic[Q]):
-    """Queues by name, and by level. Levels only rise, so it is enough to look again at the lowest."""
+    """A priority queue of named command queues, ordered by usage level.
+
+    Levels only rise, so only the lowest one needs to be refreshed.
+    """
 
     __slots__ = ("_heap", "_number", "queues")
 
@@ -100,14 +118,14 @@ class _Order(Generic[Q]):
         self._number = 0
 
     def add(self, name: str, queue: Q) -> Q:
-        """A queue that is not here yet."""
+        """Add a queue that is not yet present."""
         self.queues[name] = queue
         self._number += 1
         heapq.heappush(self._heap, (queue.level_ms, self._number, name))
         return queue
 
     def first(self) -> Q | None:
-        """The one whose turn it is. None if nothing waits."""
+        """Return the queue to serve next, or None if all are empty."""
         while self._heap:
             level_ms, _, name = self._heap[0]
             queue = self.queues[name]
@@ -123,12 +141,15 @@ class _Order(Generic[Q]):
         return None
 
     def set_aside(self) -> Callable[[], None]:
-        """Leave out the one that `first` has returned. Returns what puts it back."""
+        """Temporarily remove the queue that `first` returned. Returns a function that restores it."""
         return partial(heapq.heappush, self._heap, heapq.heappop(self._heap))
 
 
 class _Space(_Queue):
-    """All that waits in one space. guess_ms: what a command is taken to cost while none has run."""
+    """The queued commands of one space, grouped by principal.
+
+    guess_ms: the assumed cost of a command until one has run.
+    """
 
     __slots__ = ("guess_ms", "principals")
 
@@ -139,8 +160,10 @@ class _Space(_Queue):
 
 
 class _Principal(_Queue):
-    """The commands of one principal in one space. batches: with the number of each in the order of arrival. counted: how many
-    of the first ones were put back, and so have raised the levels already.
+    """The queued commands of one principal in one space.
+
+    batches: the commands, in batches that are numbered in arrival order.
+    counted: how many commands at the front were requeued, and have therefore already raised the levels.
     """
 
     __slots__ = ("batches", "counted", "space")
@@ -153,17 +176,20 @@ class _Principal(_Queue):
 
     @property
     def each_ms(self) -> float:
-        """What one of its commands takes, as far as that is known."""
+        """The estimated cost of one command."""
         return self.account.each_ms or self.space.account.each_ms or self.space.guess_ms
 
     @property
     def length(self) -> tuple[float, int]:
-        """Orders queues from the longest to the shortest, and equal ones from the newest to the oldest."""
+        """A sort key that orders queues from longest to shortest, and equally long ones from newest to oldest."""
         return -self.commands * self.each_ms, -self.batches[-1][0]
 
 
 class Admission:
-    """Of one shard, while this replica leads it. shares: those of the node."""
+    """The admission queue of one shard's leader: schedules commands fairly and sheds load.
+
+    shares: the node-wide usage accounting.
+    """
 
     __slots__ = (
         "_ahead",
@@ -190,41 +216,41 @@ class Admission:
         self._shares = shares
         self._spaces: _Order[_Space] = _Order()
         self._own: Arrived = []
-        """What the leader itself asks for."""
+        """The leader's own operations."""
         self.commands = 0
-        """How many others wait."""
+        """The number of queued commands, excluding the leader's own."""
         self._first_number = self._last_number = 0
         self._due: _Principal | None = None
-        """The command whose turn it was, when the last entry had no room for it."""
+        """The queue whose command was next but did not fit into the last entry."""
         self._overtook = False
-        """Whether the last entry began with such a command."""
+        """Whether the last entry started with such a deferred command."""
         self._rests_until_ms = -math.inf
-        """Until then only commands are left that take very long, and the node is kept free for others."""
+        """The end of a pause during which only very expensive commands are queued, and the node is kept free for other work."""
         self._taken_ms = 0.0
         self._ahead: list[tuple[LogIndex, float]] = []
-        """Entries that are proposed and not applied yet, and the work in them."""
+        """The proposed entries that are not yet applied, each with its estimated work."""
         self._look_ms = 0.0
         self._crowded_since_ms: float | None = None
-        """Since when there is too much, and how many entries were applied since."""
+        """When the current overload began. `_crowded_entries` counts the entries applied since then."""
         self._crowded_entries = 0
         self._alert_until_ms = 0.0
         self._ended_ms: float | None = None
-        """When the last entry was applied, if others have waited ever since."""
+        """When the last entry was applied, provided that commands have been queued ever since."""
         self._wall_ms = self._took_ms = 0.0
 
-    # -- what waits --------------------------------------------------------------------------------------------------
+    # -- queuing -----------------------------------------------------------------------------------------------------
 
     @property
     def at_rest(self) -> bool:
-        """Whether nothing waits."""
+        """Whether the queue is empty."""
         return not self.commands and not self._own
 
     def calm(self, now_ms: float) -> bool:
-        """Whether a few more commands need not wait for their turn."""
+        """Return whether a few more commands may bypass the queue."""
         return not self.commands and not self._own and now_ms >= self._alert_until_ms
 
     def add(self, arrived: Arrived, now_ms: float) -> None:
-        """Commands have arrived."""
+        """Enqueue newly arrived commands."""
         self._rests_until_ms = -math.inf if arrived else self._rests_until_ms
         for stream, operations in arrived:
             if stream == NOBODY:
@@ -236,10 +262,10 @@ class Admission:
                 self._queue(payer, len(batch), now_ms).batches.append((self._last_number, stream, batch))
 
     def put_back(self, left: Arrived, now_ms: float) -> None:
-        """These were taken and could not be proposed yet. They come before all others of their principals."""
+        """Requeue commands that could not be proposed yet, ahead of the other commands of their principals."""
         self._rests_until_ms = -math.inf if left else self._rests_until_ms
         if self._overtook:
-            self._due = None  # otherwise commands that fill an entry each could come before these for ever
+            self._due = None  # otherwise commands that each fill an entry could starve these
         for stream, operations in reversed(left):
             if stream == NOBODY:
                 self._own.insert(0, (stream, operations))
@@ -251,7 +277,7 @@ class Admission:
                 who.counted += len(batch)
 
     def take_all(self) -> Arrived:
-        """Everything that waits, in the order of its arrival."""
+        """Remove and return all queued commands, in arrival order."""
         own, self._own = self._own, []
         batches = [
             batch for space in self._spaces.queues.values() for who in space.principals.queues.values() for batch in who.batches
@@ -260,7 +286,7 @@ class Admission:
         return own + [(stream, operations) for _, stream, operations in sorted(batches, key=lambda batch: batch[0])]
 
     def _queue(self, payer: tuple[str, str], more: int, now_ms: float) -> _Principal:
-        """The queue of a principal in a space, which gets so many more commands."""
+        """Return the queue of a principal in a space, and add `more` to its command count."""
         space_name, principal = payer
         space = self._spaces.queues.get(space_name)
         if space is None:
@@ -277,21 +303,23 @@ class Admission:
         who.space.commands += more
         self.commands += more
 
-    # -- turns -------------------------------------------------------------------------------------------------------
+    # -- scheduling --------------------------------------------------------------------------------------------------
 
     @property
     def deadline_ms(self) -> float:
-        """When the commands that rest can go on. Infinite if none does."""
+        """When the pause for expensive commands ends. Infinite if there is no pause."""
         return self._rests_until_ms if self._rests_until_ms > -math.inf else math.inf
 
     def wake(self, now_ms: float) -> None:
-        """See `deadline_ms`."""
+        """End the pause if `deadline_ms` has passed."""
         if now_ms >= self._rests_until_ms:
             self._rests_until_ms = -math.inf
 
     def ready(self, applied: LogIndex) -> bool:
-        """Whether `take` has something for the next entry. While much is in the log and not applied yet, it has to wait: there
-        it could not be overtaken any more.
+        """Return whether `take` has commands for the next entry.
+
+        Commands stay queued while the log holds more than a slice of unapplied work, because they cannot be reordered once
+        logged.
         """
         if (not self.commands and not self._own) or self._rests_until_ms > -math.inf:
             return False
@@ -300,7 +328,7 @@ class Admission:
         return sum(work_ms for _, work_ms in self._ahead) <= SLICE_MS
 
     def take(self, now_ms: float) -> Arrived:
-        """The commands for the next entry."""
+        """Dequeue the commands for the next entry."""
         taken, self._own = self._own, []
         due, self._due = self._due, None
         self._overtook = due is not None
@@ -318,7 +346,7 @@ class Admission:
             each_ms = who.each_ms
             each_ms = each_ms if each_ms >= CHEAP_MS else CHEAP_SHARE * each_ms
             if self._taken_ms and self._taken_ms + each_ms > SLICE_MS:
-                self._due = who  # otherwise others that are cheap could come before it for ever
+                self._due = who  # otherwise cheap commands could starve it
                 break
             number, stream, operations = who.batches.popleft()
             count = max(1, int(TURN_MS / each_ms))
@@ -338,7 +366,10 @@ class Admission:
         return taken
 
     def _next(self, most_ms: float, resting: list[Callable[[], None]]) -> _Principal | None:
-        """Whose turn it is. Those whose commands take `most_ms` or longer rest. resting: gets what puts them back."""
+        """Return the queue to serve next, skipping those whose commands take `most_ms` or longer.
+
+        resting: collects the functions that restore the skipped queues.
+        """
         while (space := self._spaces.first()) is not None:
             while (who := space.principals.first()) is not None:
                 if who.each_ms < most_ms:
@@ -348,15 +379,16 @@ class Admission:
         return None
 
     def proposed(self, last: LogIndex) -> None:
-        """What was taken last is in the log, up to this entry."""
+        """Record that the commands of the last `take` were appended to the log, up to index `last`."""
         if self._taken_ms:
             self._ahead.append((last, self._taken_ms))
             self._taken_ms = 0.0
 
     def applied(self, now_ms: float, took_ms: float, spaces: Set[str]) -> None:
-        """An entry was applied in so long, with commands of these spaces."""
+        """Record that an entry with commands for `spaces` took `took_ms` to apply."""
         for name in spaces:
-            # Repeats, and commands behind a gap, do not run. So they tell no cost, and thousands of them would be refused.
+            # Duplicates and commands after a sequence gap do not run, so they yield no cost estimate. Unless the guess decays,
+            # thousands of them would be rejected.
             if (space := self._spaces.queues.get(name)) is not None:
                 space.guess_ms = max(LEAST_MS, space.guess_ms / 2)
         if took_ms >= SLOW_MS:
@@ -365,8 +397,8 @@ class Admission:
         if not self.commands:
             self._crowded_since_ms = None
         elif self._crowded_since_ms is not None and self._crowded_entries < PATIENCE_ENTRIES:
-            # Many quick entries fit between two looks. If the process stood still after them, it would seem to have been too
-            # much all the time.
+            # Many fast entries fit between two measurements. If the process stalled after them, the overload would appear to
+            # have been continuous.
             self._look_ms = now_ms
         if self._ended_ms is not None and took_ms >= PACE_LEAST_MS:
             self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * took_ms)
@@ -374,16 +406,17 @@ class Admission:
         rests = self._shares.rests_until_ms > now_ms
         self._ended_ms = now_ms if self.commands and not rests else None
 
-    # -- refusals ----------------------------------------------------------------------------------------------------
+    # -- load shedding -----------------------------------------------------------------------------------------------
 
     @property
     def _pace(self) -> float:
-        """How long it takes to apply a millisecond of work. The node does other things too, and may wait for its disk."""
+        """The elapsed time per millisecond of applied work. The node also does other work, and may wait for its disk."""
         return max(1.0, self._wall_ms / self._took_ms) if self._took_ms else 1.0
 
     def refuse(self, now_ms: float) -> list[Refused]:
-        """Take out what would wait for too long: of the space with the longest queue, and there of the principal with the
-        longest, what came last.
+        """Remove and return the commands that would wait too long.
+
+        Each step drops the newest command of the principal with the longest queue, in the space with the longest queue.
         """
         if now_ms < self._look_ms and self.commands <= COMMANDS_MAX:
             return NO_ITEMS
@@ -422,7 +455,7 @@ class Admission:
             else:
                 heapq.heappop(waiting)
         ahead_ms, refused = WAIT_MS_MAX - room_ms * pace, []
-        for stream, operation, each_ms in reversed(cut):  # each one later, so that they do not all return at once
+        for stream, operation, each_ms in reversed(cut):  # stagger the retries
             ahead_ms += each_ms * pace
             refused.append(Refused(stream, operation, max(RETRY_MS_MIN, int(ahead_ms))))
         return refused

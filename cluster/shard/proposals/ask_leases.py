@@ -1,11 +1,11 @@
-"""Which asks of a shard's documents nobody may have now: those under lease, and those that are postponed.
+"""The lease table for the asks of one shard, which tracks the asks that are leased or postponed.
 
-Each call pays for what changes, however many asks a document has open. A document is known here as long as it has leases, or
-postponed asks. Of each principal that it asks, the asks up to some number have been looked at. Those among them that are free
-again are in a list.
+The cost of a call is proportional to what changes, not to the number of open asks. A document is tracked while it has leases or
+postponed asks. For each principal that it asks, a cursor marks how far the asks have been scanned, and a free list holds the
+scanned asks that are available again.
 
-Invariant: of a document that is known, every open ask is leased or postponed, or `next` comes to it. Leases that have ended are
-kept until the ask is known to be closed, because they count the attempts.
+Invariant: every open ask of a tracked document is leased, postponed, or reachable by `next`. An expired lease is kept until its
+ask is known to be closed, because it counts the attempts.
 """
 
 from __future__ import annotations
@@ -23,13 +23,16 @@ from cluster.ids import Name
 from cluster.shard.messages.ready import StreamKey
 
 _STALE_MAX: Final = 64
-"""Outdated entries that the heap may have, beyond twice the number of leases."""
+"""The number of stale entries that the heap may hold, on top of twice the number of leases."""
 
 
 @dataclass(slots=True)
 class Lease:
-    """since_ms: when the ask was first taken, by the shard's time. stream: of the worker; None while nobody has the ask.
-    until_ms: when the lease ends; 0 when the ask is free.
+    """A worker's lease on one ask.
+
+    since_ms: when the ask was first leased, in the shard's time.
+    stream: the worker's stream, or None while no worker holds the ask.
+    until_ms: when the lease expires, or 0 if the ask is available.
     """
 
     principal: str
@@ -41,7 +44,11 @@ class Lease:
 
 @dataclass(slots=True)
 class _Place:
-    """How far the asks to one principal were looked at. after: their number. free: ids up to there that are free again."""
+    """A scan cursor over the asks of one document to one principal.
+
+    after: the number of the last scanned ask.
+    free: the IDs of scanned asks that are available again.
+    """
 
     after: int = 0
     free: deque[str] = field(default_factory=deque)
@@ -49,7 +56,11 @@ class _Place:
 
 @dataclass(slots=True)
 class _Document:
-    """pending: tells whether the numbers of its asks still hold. It is not kept alive: documents leave memory."""
+    """The leases and scan cursors of one document.
+
+    pending: the serial number of the document's `Pending`, which shows whether the cursors are still valid. A reference would
+    keep an evicted document in memory.
+    """
 
     pending: int
     leases: dict[str, Lease] = field(default_factory=dict)
@@ -57,18 +68,21 @@ class _Document:
 
 
 class AskLeases:
-    """See above. count: leases that are kept, including ended ones."""
+    """A table of the leased and postponed asks of one shard.
+
+    count: the number of stored leases, including expired ones.
+    """
 
     __slots__ = ("_documents", "_ends", "count")
 
     def __init__(self) -> None:
         self._documents: dict[Name, _Document] = NO_ENTRIES
         self._ends: list[tuple[float, Name, str]] = []
-        """A heap of when leases end."""
+        """A heap of expiry times."""
         self.count = 0
 
     def next(self, name: Name, pending: Pending, principal: str) -> OpenAsk | None:
-        """The ask that this principal may have next. It stays the next one until it is taken."""
+        """Return the next ask that is available to this principal. It remains the next one until it is leased."""
         known = self._documents.get(name)
         if known is None:
             return pending.next_ask(principal, 0)[1]
@@ -93,7 +107,7 @@ class AskLeases:
     def take(
         self, name: Name, pending: Pending, ask: str, principal: str, stream: StreamKey, now_ms: float, lease_ms: int
     ) -> Lease:
-        """Lease an ask that is free."""
+        """Lease an available ask."""
         if not self._documents:
             self._documents = {}
         known = self._documents.get(name)
@@ -109,8 +123,10 @@ class AskLeases:
         return lease
 
     def give_back(self, name: Name, ask: str, stream: StreamKey, *, closed: bool, until_ms: float = 0.0) -> bool:
-        """A worker needs an ask no more. closed: whether it is known to be closed. until_ms: nobody gets it before. Returns
-        whether it is free now.
+        """Release a worker's lease. Returns whether the ask is now available.
+
+        closed: whether the ask is known to be closed.
+        until_ms: if set, the ask is postponed until this time.
         """
         known = self._documents.get(name)
         lease = None if known is None else known.leases.get(ask)
@@ -130,29 +146,29 @@ class AskLeases:
     def _free(self, known: _Document, ask: str, lease: Lease) -> None:
         lease.stream, lease.until_ms = None, 0.0
         place = known.places.get(lease.principal)
-        if place is not None:  # else all asks are looked at again
+        if place is not None:  # without a cursor, all asks are rescanned anyway
             place.free.append(ask)
 
     def _drop(self, name: Name, known: _Document, ask: str) -> None:
-        """The ask is closed."""
+        """Remove the lease of an ask."""
         del known.leases[ask]
         self.count -= 1
         if not known.leases:
             del self._documents[name]
 
     def forget(self, name: Name) -> None:
-        """The document is gone."""
+        """Remove all leases of a document that no longer exists."""
         known = self._documents.pop(name, None) if self._documents else None
         self.count -= 0 if known is None else len(known.leases)
 
     def forget_ended(self) -> None:
-        """Forget all leases that have ended, with the number of attempts."""
+        """Remove all expired leases, which resets their attempt counts."""
         for name, known in list(self._documents.items()):
             for ask in [ask for ask, lease in known.leases.items() if not lease.until_ms]:
                 self._drop(name, known, ask)
 
     def held(self, now_ms: float) -> Iterator[tuple[Name, Lease]]:
-        """The leases that workers have now, with their documents."""
+        """Yield the leases that workers currently hold, each with its document."""
         for name, known in self._documents.items():
             for lease in known.leases.values():
                 if lease.stream is not None and lease.until_ms > now_ms:
@@ -162,7 +178,7 @@ class AskLeases:
 
     @property
     def end_ms(self) -> float:
-        """No lease ends before this. Infinite if there is none."""
+        """A lower bound for the next lease expiry. Infinite if there is no lease."""
         return self._ends[0][0] if self._ends else math.inf
 
     def _ends_at(self, until_ms: float, name: Name, ask: str) -> None:
@@ -177,7 +193,7 @@ class AskLeases:
             heapq.heapify(self._ends)
 
     def expire(self, now_ms: float) -> list[tuple[Name, str]]:
-        """End the leases whose time is over. Returns their documents and principals."""
+        """Expire the overdue leases, and return the document and principal of each."""
         found = []
         while self._ends and self._ends[0][0] <= now_ms:
             until_ms, name, ask = heapq.heappop(self._ends)

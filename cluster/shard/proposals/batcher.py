@@ -1,14 +1,14 @@
-"""Puts the operations that arrived while earlier entries were in flight into one entry, or into a few if they are large.
+"""Batches the operations that arrived while earlier entries were in flight into one entry, or several if they are large.
 
-The leader checks only what depends on code: the payload against the schema of its channel. What depends on state (whether the
-document exists, its gate, the session's sequence) is checked when the command is applied, by all replicas alike. There are two
-exceptions, which keep garbage out of the log: a message to a document that never existed, and what anybody but the cluster
-itself sends to the system document, are refused here.
+The leader validates only what depends on code: the payload against its channel's schema. Checks that depend on state (the
+document's existence, its gate, the session's sequence number) run at apply time, identically on all replicas. Two exceptions
+keep garbage out of the log: the leader rejects messages to documents that never existed, and writes to the system document that
+do not come from the cluster itself.
 
-A refusal tells the client that nothing happened. A leader that was replaced without knowing it may lack the document, its newer
-code, or an earlier attempt that ran. So what is refused for good is refused only once leadership is confirmed.
+A rejection promises the client that nothing happened. A deposed leader may be unaware of the document, of its newer code, or of
+an earlier attempt that ran. Non-retryable rejections are therefore sent only after leadership is confirmed.
 
-An operation that is refused here was never logged, so it uses no sequence number.
+An operation that is rejected here was never logged, so it consumes no sequence number.
 """
 
 from __future__ import annotations
@@ -79,38 +79,42 @@ from cluster.shard.refusals import compared, failure_for_clients, refuse
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 UPGRADE_BYTES = ENTRY_BYTES_MAX // TOUCHED_AT_ONCE
-"""What an upgrade counts for in the size of an entry. Apply takes much longer for it than for a message."""
+"""The nominal size of an upgrade in an entry. An upgrade takes much longer to apply than a message."""
 
 ENTRIES_AT_ONCE = 4
-"""Entries that are made in one step. After a change of leader, thousands of operations arrive together."""
+"""The maximum number of entries built in one step. Thousands of operations arrive together after a failover."""
 
 UPGRADED_BYTES_AT_ONCE = 512 * 1024
-"""Memory of the documents that one step upgrades, and one document more. Apply does that in some ten milliseconds."""
+"""The memory budget for the documents that one step upgrades, which the last document may exceed. Applying that much takes tens
+of milliseconds.
+"""
 
 DECODED_AT_ONCE = 16 * 1024
-"""Values of payloads that one step decodes, and one payload more. That takes some milliseconds, or some ten if many are lists.
-A text counts for one value in `BYTES_OF_VALUE`."""
+"""The number of payload values that one step may decode, which the last payload may exceed. This takes a few milliseconds, or
+tens if many values are lists. Every `BYTES_OF_VALUE` bytes of a string count as one value.
+"""
 
 BYTES_OF_VALUE = 512
 
 REFUSALS_KEPT = 16
-"""Large payloads that were refused, and not yet for good. More of them are decoded twice."""
+"""The number of large payloads whose rejection is cached until leadership is confirmed. Any others are decoded twice."""
 
 _FREE = kinds_with(Trait.FREE)
 _CREATES = kinds_with(Trait.CREATES)
 _SEND = Kind.SEND.value
 _NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE))
 _OF_STATE = (PermissionDenied, AskClosed)
-"""Refusals that follow from the state of the document, which the client's own commands may change."""
+"""Rejections that depend on the document's state, which the client's own earlier commands may change."""
 
 
 class Made(Struct):
-    """Entries as (payload, origins, commands), in the order of arrival, and the operations that are in none.
+    """The result of one batching step: the new entries, and the operations that were left out of them.
 
-    refused: those that cannot run on what this replica knows. Another leader may know better, so `refusal_of` answers them once
-        it is confirmed that this one leads.
-    shelved: those whose documents are in the archive. They wait.
-    left: those for the next step, because this one would take too long.
+    entries: (payload, origins, commands) for each entry, in arrival order.
+    refused: operations that are invalid according to this replica's state. A newer leader might accept them, so `refusal_of`
+    replies only after leadership is confirmed.
+    shelved: operations that must wait for a cold document to be loaded.
+    left: operations that are deferred to the next step to keep this one short.
     """
 
     entries: list[tuple[bytes, list[Origin], list[LogCommand]]] = []
@@ -120,8 +124,9 @@ class Made(Struct):
 
 
 class _Checked:
-    """A message that passed all checks. For the messages after it that differ only in payload and sequence, nothing else is
-    checked again. This makes batches from one client to one document cheap.
+    """The cached validation result of one message, which makes batches from one client to one document cheap.
+
+    Subsequent messages that differ only in payload and sequence number need only their payload validated.
     """
 
     __slots__ = ("_channel", "_check", "_code_hash", "_key", "_principal", "_session", "_space")
@@ -136,7 +141,7 @@ class _Checked:
         self._check = check
 
     def covers(self, operation: Operation) -> bool:
-        """Whether the checks of the earlier message hold for this one too."""
+        """Return whether the cached validation also applies to this message."""
         return (
             operation.kind == _SEND
             and operation.key == self._key
@@ -150,7 +155,7 @@ class _Checked:
         )
 
     def command(self, operation: Operation) -> LogCommand:
-        """The command for this message. Raises what `Program.check_sent` raises."""
+        """Build the command for this message. Propagates errors from `Program.check_sent`."""
         payload = self._check(self._channel, operation.payload or NO_PARAMETERS)
         return LogCommand(
             _SEND,
@@ -168,11 +173,12 @@ class _Checked:
 
 @dataclass(frozen=True, slots=True)
 class BatcherDependencies:
-    """The node-wide collaborators of `Batcher`.
+    """The node-wide dependencies of `Batcher`.
 
     One instance serves all replicas of a node, so an idle shard pays for one reference.
-    entropy: returns n random bytes from the operating system, or from a seeded stream in simulation. on_failure: receives bugs
-    in the author's checks.
+
+    entropy: returns n random bytes from the operating system, or from a seeded stream in simulation.
+    on_failure: receives unexpected exceptions from the author's validation code.
     """
 
     metadata: MetadataCache
@@ -185,9 +191,12 @@ class BatcherDependencies:
 
 
 class Batcher:
-    """Makes entries for one shard's leader. It is the `Leader` that drafts of commands ask.
+    """Validates operations and batches them into log entries for one shard's leader.
 
-    commands_max: per entry. compiled: whether a quorum of the shard's voters has compiled some code.
+    It implements `Leader`, the interface that each command kind uses to draft its command.
+
+    commands_max: the maximum number of commands per entry.
+    compiled: returns whether a quorum of the shard's voters has compiled the given code.
     """
 
     __slots__ = (
@@ -223,27 +232,27 @@ class Batcher:
         self._commands_max = commands_max
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
-        """Code of documents whose creation is in flight. Messages that follow the creation are checked against it."""
+        """The code hash of each document whose creation is in flight. Subsequent messages are validated against that code."""
         self._creators: dict[tuple[str, str], set[str]] = NO_ENTRIES
-        """The senders for whom these are created on first use. Their further messages need no other creation."""
+        """The senders that triggered each creation on first use. Their subsequent messages need no further creation."""
         self._deleting: dict[tuple[str, str], None] = NO_ENTRIES
-        """Those of these documents whose deletion is in flight, too. Messages that follow it must not create them again."""
+        """Documents whose creation and deletion are both in flight. Subsequent messages must not create them again."""
 
         self._now_ms = 0
-        """The shard's time in the last step."""
+        """The shard's time at the last step."""
         self._decoded = 0
-        """Values in payloads that are not small, in this step."""
+        """The estimated number of values that this step has decoded from large payloads."""
         self._refused: dict[tuple[bytes, str, bytes], ClusterError] = NO_ENTRIES
-        """Why code does not take large payloads, until they are refused for good: by code, channel and payload."""
+        """Validation errors of large payloads by (code hash, channel, payload), cached until the rejection is final."""
 
     def forget_creating(self, space: str, key: str) -> None:
-        """The creation was applied or refused."""
+        """Stop tracking a creation that was applied or rejected."""
         self._creating.pop((space, key), None)
         self._creators.pop((space, key), None)
         self._deleting.pop((space, key), None)
 
     def forget_creations(self, commands: list[LogCommand]) -> None:
-        """These commands were applied, or refused by Raft."""
+        """Stop tracking the creations and upgrades among commands that were applied or that Raft rejected."""
         if not self._creating and not self.upgrades.in_flight:
             return
         for command in commands:
@@ -253,14 +262,17 @@ class Batcher:
                 self.upgrades.concluded(command)
 
     def refused(self, commands: list[LogCommand]) -> None:
-        """Raft refused these commands. Upgrades are proposed again later: a document that is only watched has no next use."""
+        """Handle commands that Raft rejected.
+
+        Upgrades are requeued, because a document that is only watched has no later use that would trigger them.
+        """
         self.forget_creations(commands)
         for command in commands:
             if command.kind == CommandKind.UPGRADE:
                 self.cache.touch((command.space, command.key))
 
     def reset(self) -> None:
-        """Leadership ended, so nothing is in flight here any more."""
+        """Clear all in-flight state when leadership ends."""
         self._creating.clear()
         self._creators.clear()
         self._deleting.clear()
@@ -268,8 +280,9 @@ class Batcher:
         self.upgrades.reset()
 
     def _queue_upgrades(self) -> None:
-        """Queue the upgrades of documents that were used and need newer code. If they are many or large, the rest waits for the
-        next step.
+        """Queue upgrades for recently used documents that need newer code.
+
+        If the documents are numerous or large, the rest are deferred to the next step.
         """
         size = 0
         for space, key in self.cache.next_touched:
@@ -280,9 +293,9 @@ class Batcher:
                 live = self.cache.find_or_halt(space, key)
             except Shelved:
                 self.cache.want((space, key))
-                continue  # whoever had it listed does so again
+                continue  # the reader or task that touched it will do so again
             except (CodeMissing, StaleRoute):
-                continue  # its code is being fetched, and its next use lists it again; or it left the shard
+                continue  # its code is being fetched and its next use requeues it, or it has left the shard
             except StorageDamaged as error:
                 self.cache.unreadable = error.message
                 continue
@@ -300,11 +313,13 @@ class Batcher:
         own: list[tuple[LogCommand, int]] = NO_ITEMS,
         own_causes: list[Cause] = NO_ITEMS,
     ) -> Made:
-        """Put commands into entries. An upgrade comes before the command that needs it. Operations that should be sent again
-        are answered in `turn`. Not all are handled if they are very many, or if their documents must be loaded.
+        """Batch operations into entries, placing each upgrade before the command that needs it.
 
-        own: commands of the leader itself, which come first. Each has a number, with which its reply goes to NOBODY.
-        own_causes: what these commands depend on.
+        Retryable rejections are added to `turn`. Some operations are deferred if there are very many, or if their documents
+        must be loaded.
+
+        own: the leader's own commands, which go first. Each has a number under which its reply is addressed to `NOBODY`.
+        own_causes: the causal dependencies of those commands.
         """
         if self.cache.touched:
             self._queue_upgrades()
@@ -355,14 +370,14 @@ class Batcher:
                     if error.retryable:
                         refuse(stream, operation, error, turn)
                     elif isinstance(error, _OF_STATE) and (stream in runs or before != (len(entries), len(commands))):
-                        waits.add(stream)  # the client's earlier commands may change the answer
+                        waits.add(stream)  # the client's earlier commands may change the outcome
                         made.left.append((stream, operations[place:]))
                         break
                     else:
                         made.refused.append((stream, operation))
                     continue
                 except AssertionError:
-                    raise  # the state of this node is wrong, not the operation
+                    raise  # the fault is in this node's state, not in the operation
                 except Exception as error:
                     turn.reply(stream, self._failed(operation, error, now_ms))
                     continue
@@ -390,9 +405,9 @@ class Batcher:
         return made
 
     def _failed(self, operation: Operation, error: Exception, now_ms: int) -> Reply:
-        """The answer to an operation whose check has a bug. Nothing has changed here, though an earlier attempt may have run.
+        """Build the reply to an operation whose validation hit a bug. This attempt had no effect, but an earlier one may have.
 
-        If the node ended instead, the gateway would send the operation to the next leader, and that would end too.
+        If the node crashed instead, the gateway would resend the operation to the next leader and crash that one too.
         """
         error_id, document = self._shared.entropy(8).hex(), DocumentId(operation.space, operation.key)
         told = "".join(traceback.format_exception(error))
@@ -401,10 +416,10 @@ class Batcher:
         return Reply(operation.id, failure=failure)
 
     def refusal_of(self, operation: Operation) -> Reply | None:
-        """The answer to one of the `refused`, now that it is certain that nobody led later when it arrived. None if it can run
-        after all.
+        """Return the reply to an operation in `Made.refused`, or None if the operation has become valid.
 
-        What was logged before may be refused now, for example by newer code. It gets its first answer again.
+        The caller must have confirmed that no newer leader existed when the operation arrived. An operation that was logged
+        earlier may be invalid now, for example under newer code. It receives its original response again.
         """
         try:
             try:
@@ -419,7 +434,7 @@ class Batcher:
             return Reply(operation.id, failure=failure_for_clients(error))
         except StorageError:
             raise  # the storage engine failed, so the node must stop
-        except ClusterError as error:  # the document cannot be loaded now, and may know the first answer
+        except ClusterError as error:  # the document may hold the original response, but cannot be loaded now
             return Reply(operation.id, 0, 0, b"", failure_of(error))
         return None
 
@@ -429,16 +444,16 @@ class Batcher:
             return None
         live, verdict, stored, expected = remembered
         if stored is not None and not _may_be_new(error, stored) and self._same_code(operation, live, stored):
-            return None  # the code is the same, so that was another message
+            return None  # the code is unchanged, so the stored response belongs to a different message
         verdict = Verdict.REPEAT if stored is not None else verdict
         return reply_to_verdict(operation.id, ASKED[operation.kind], operation, live, verdict, stored, expected)
 
     def _same_code(self, operation: Operation, live: LiveDocument, stored: Answer) -> bool:
-        """Whether an operation was checked against the code that gave a stored answer."""
+        """Return whether an operation was validated against the same code that produced a stored response."""
         if stored.epoch != live.epoch or stored.index <= live.upgraded_index:
             return False
         if not live.epoch:
-            return operation.kind != Kind.CREATE  # nothing says which code has refused the first one
+            return operation.kind != Kind.CREATE  # the code that refused the first creation is not recorded
         if not stored.digest:
             return False
         if operation.kind == Kind.CREATE:
@@ -448,7 +463,7 @@ class Batcher:
         return live.code_hash == (self._creating.get(live.id) or self._shared.metadata.code_for(*live.id))
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
-        """The document, and what its session table says of this operation. None if the operation did not run before."""
+        """Return the document and its session table's verdict on this operation, or None if the operation has not run before."""
         if len(operation.session) != IDENTITY_BYTES:
             return None
         live = self.cache.find(operation.space, operation.key)
@@ -460,7 +475,7 @@ class Batcher:
         return live, verdict, stored, expected
 
     def entry_of(self, commands: list[LogCommand], now_ms: int) -> tuple[bytes, list[Origin], list[LogCommand]]:
-        """An entry with commands of the leader itself, like those of `make_entries`."""
+        """Build an entry from the leader's own commands, in the format of `Made.entries`."""
         origins: list[Origin] = [(NOBODY, 0)] * len(commands)
         return self._encode(commands, origins, now_ms), origins, commands
 
@@ -484,7 +499,7 @@ class Batcher:
         )
 
     def _command(self, operation: Operation) -> LogCommand:
-        """Check one operation and make its command."""
+        """Validate one operation and build its command."""
         self._check(operation)
         name = (operation.space, operation.key)
         if self.cache.held and name in self.cache.held:
@@ -495,11 +510,11 @@ class Batcher:
                 self._shared.usage.check(operation.space)
             except BalanceExhausted:
                 if self._remembered(operation) is None:
-                    raise  # a repeated operation costs nothing, and its first answer is still owed
+                    raise  # a duplicate is free, and must still receive its original response
         if kind in _CREATES:
             self.cache.check_owned(*name)
         asked = KINDS[kind].asked
-        assert asked is not None, "somebody asks for it"
+        assert asked is not None, "clients can request this command kind"
         draft = asked[1](self, operation)
         command = LogCommand(
             kind,
@@ -522,7 +537,7 @@ class Batcher:
         return command
 
     def _check_files(self, command: LogCommand) -> None:
-        """Raise what `UploadedFiles` raises, if a message names uploaded files, or a copied document names some."""
+        """Validate the files that a message or a forked document references. Propagates errors from `UploadedFiles`."""
         name = (command.space, command.key)
         if command.kind in _NAMES_FILES and (named := uploads_in(command.payload)):
             self._files.check(name, named, self._now_ms)
@@ -568,16 +583,18 @@ class Batcher:
             raise
 
     def _count_decoded(self, payload: bytes) -> None:
-        """Estimate what decoding this takes, in a small part of that time."""
+        """Add a cheap estimate of this payload's decoding cost to the step's total."""
         self._decoded += payload.count(b",") + payload.count(b"[") + payload.count(b"{") + len(payload) // BYTES_OF_VALUE
 
     def _check_admitted(self, operation: Operation, channel: str, code_hash: bytes) -> None:
-        """Raise PermissionDenied if the document does not admit the sender. Apply asks the gate too, but a stranger must not
-        have the node decode what he sends.
+        """Raise PermissionDenied if the document does not admit the sender.
+
+        The gate is also checked at apply time, but an unauthorized client must not be able to make the node decode a large
+        payload.
         """
         live = self.cache.find(operation.space, operation.key)
         if live is None or live.instance is None or live.code_hash != code_hash:
-            return  # other code may admit others
+            return  # different code may have a different gate
         who = Principal.parse(operation.principal)
         if live.instance.admits(who, channel) or self._ran(operation):
             return
@@ -595,7 +612,7 @@ class Batcher:
         if len(operation.payload) < SMALL_BYTES:
             return
         if not self._is_asked(operation) and not self._ran(operation):
-            raise AskClosed(f"no ask of this document waits for an answer of {operation.principal}")
+            raise AskClosed(f"this document has no open ask for {operation.principal}")
         self._count_decoded(operation.payload)
 
     def _is_asked(self, operation: Operation) -> bool:
@@ -604,11 +621,12 @@ class Batcher:
         return pending is not None and operation.principal in pending.asked
 
     def _for_strangers(self, operation: Operation, error: ClusterError) -> ClusterError:
-        """The error that the sender may know. What does not fit a document would show those whom it does not admit that it
-        exists.
+        """Return the error that the sender is allowed to see.
+
+        A validation error would reveal the document's existence to a client that the document does not admit.
         """
         if operation.kind == Kind.ANSWER and isinstance(error, InvalidPayload) and not self._is_asked(operation):
-            return AskClosed(f"no ask of this document waits for an answer of {operation.principal}")
+            return AskClosed(f"this document has no open ask for {operation.principal}")
         if operation.kind != _SEND or isinstance(error, (PermissionDenied, UnknownDocument)):
             return error
         name = (operation.space, operation.key)
@@ -620,7 +638,7 @@ class Batcher:
         return of_stranger(live, Principal.parse(operation.principal)) or error
 
     def _ran(self, operation: Operation) -> bool:
-        """Whether the document let this operation run before. Then its first answer is owed."""
+        """Return whether the document has already run this operation, in which case the original response must be returned."""
         remembered = self._remembered(operation)
         return remembered is not None and remembered[2] is not None and remembered[2].code != Code.DENIED
 
@@ -629,59 +647,63 @@ class Batcher:
         return self.upgrades.code_for(operation.space, operation.key)
 
     def creates_missing(self, space: str, key: str) -> bool:
-        """Whether using this key creates the document if it never existed. Raises UnknownSpace or CodeMissing."""
+        """Return whether using this key creates the document if it never existed. Raises UnknownSpace or CodeMissing."""
         return self._shared.programs.get(self._shared.metadata.code_for(space, key)).creates_missing
 
     def _creates(self, name: tuple[str, str], code_hash: bytes) -> None:
         if not self._creating:
             self._creating = {}
-        self._creating.setdefault(name, code_hash)  # if several creations are in flight, the first one counts
+        self._creating.setdefault(name, code_hash)  # if several creations are in flight, the first one wins
 
     def _checked(self, operation: Operation, command: LogCommand) -> _Checked | None:
-        """The checks that need not be repeated for similar messages that follow directly."""
+        """Return the validation result that similar messages directly after this one can reuse, if any."""
         if command.kind != _SEND or self._shared.usage.closed(command.space):
-            return None  # a space without a balance only gets answers that it is owed, so each message is checked
+            return None  # a space with an exhausted balance accepts only duplicates, so each message must be checked
         return _Checked(operation, command.code_hash, self._shared.programs.get(command.code_hash).check_sent)
 
     def _check(self, operation: Operation) -> None:
-        """Check what apply relies on. The gateway checked it already, but a forwarded operation comes from another node's
-        gateway.
+        """Validate the preconditions of apply.
+
+        The gateway has already done so, but a forwarded operation comes from another node's gateway.
         """
         if operation.kind not in ASKED:
             raise InvalidRequest(f"operation kind {operation.kind} is not a command")
         if operation.sequence < 0 or operation.acked_through < 0:
-            raise InvalidRequest("a sequence is not negative")
+            raise InvalidRequest("sequence numbers must not be negative")
         if operation.session and len(operation.session) != IDENTITY_BYTES:
-            raise InvalidRequest(f"a session or idempotency key has {IDENTITY_BYTES} bytes, not {len(operation.session)}")
+            raise InvalidRequest(
+                f"a session or idempotency key must be {IDENTITY_BYTES} bytes long, not {len(operation.session)}"
+            )
         if operation.principal not in self._principals:
             Principal.parse(operation.principal)
             if not self._principals or len(self._principals) >= PRINCIPALS_KEPT_MAX:
                 self._principals = {}
             self._principals[operation.principal] = None
         if operation.space == SYSTEM_SPACE and Principal.parse(operation.principal).authority != MOOT_AUTHORITY:
-            # Its gate says so too, but only at apply. Before that, the code of a deployment is compiled, and so executed.
-            raise PermissionDenied("only the cluster itself writes to the system document")
+            # The gate also enforces this, but only at apply time. By then, deployed code has been compiled and therefore
+            # executed.
+            raise PermissionDenied("only the cluster itself can write to the system document")
         if operation.kind == Kind.CREATE:
             check_space(operation.space)
             check_key(operation.key)
             if operation.space == SYSTEM_SPACE and operation.key != SYSTEM_KEY:
-                raise InvalidName(f"the space {SYSTEM_SPACE} has one document, {SYSTEM_KEY}")
+                raise InvalidName(f"the space {SYSTEM_SPACE} can contain only the document {SYSTEM_KEY}")
 
     def code_of(self, operation: Operation) -> bytes:
-        """The code that the document has, or will have when its creation in flight is applied."""
+        """Return the hash of the document's code, or of the code that it will have once its in-flight creation is applied."""
         live = self.cache.find(operation.space, operation.key)
         if live is not None and live.alive:
             if live.code_revision == self._compilations.revision:
                 return live.code_hash
             if live.instance is not None and live.instance.links is not None:
-                self.cache.touch((operation.space, operation.key))  # it may be loaded for a command that changes nothing
+                self.cache.touch((operation.space, operation.key))  # it may have been loaded for a command that changes nothing
             return self.upgrades.code_of(live)
         name = (operation.space, operation.key)
         never = live is None or not live.epoch
         sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
         settled = name in self._deleting or operation.principal in self._creators.get(name, ())
         if never and sends and not settled and self.creates_missing(*name):
-            # Also behind somebody else's creation: that may be refused, for example because it is a stranger's.
+            # Do this even if another sender's creation is in flight. That one may be refused, for example by the gate.
             check_handler(operation.channel)
             code_hash = self.upgrades.code_for(*name)
             self.check_payload(operation, operation.channel, code_hash)
@@ -699,8 +721,10 @@ class Batcher:
 
 
 def _may_be_new(error: ClusterError, stored: Answer) -> bool:
-    """Whether the same code may refuse an operation like this, although it was logged before: the time of its upload is over,
-    the owners have lowered a limit, the document has frozen, or the leader had left the question to the gate in the log.
+    """Return whether unchanged code can reject an operation with this error even though it was logged earlier.
+
+    That happens if its upload has expired, the owners have lowered a limit, the document has been frozen, or the leader had
+    left the access check to the gate at apply time.
     """
     if isinstance(error, PermissionDenied):
         return stored.code == Code.DENIED

@@ -1,10 +1,11 @@
-"""The leader's side of shelving (`cluster.shard.apply.shelving`): who waits for a shelved document, and the commands that move
-documents to the archive and back.
+"""The leader's side of cold storage (`cluster.shard.apply.shelving`): queues operations for cold documents, and the commands
+that offload documents to the archive and reload them.
 
-An operation that meets a shelved document waits until its record is back, and then runs as if it had just arrived. The node
-fetches the records (`cluster.core.archiving.fetching`). If the archive does not answer in time, those who wait are refused.
+An operation on a cold document waits until the checkpoint is reloaded, and then runs as if it had just arrived. The node
+fetches the checkpoints (`cluster.core.archiving.fetching`). If the archive does not respond in time, the waiting operations are
+rejected.
 
-Invariant: every operation that waits here is answered once. Those for one document keep their order.
+Invariant: every queued operation receives exactly one reply. Operations on the same document keep their order.
 """
 
 from __future__ import annotations
@@ -21,15 +22,17 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 
 WAITING_MAX: Final = 1_024
-"""Operations of a shard that wait for records."""
+"""The maximum number of operations per shard that wait for cold documents."""
 WAITING_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Their payloads."""
+"""The maximum total size of their payloads."""
 
 
 class ColdStorageQueue:
-    """Exists while this replica leads, once a document was shelved or somebody has asked for a shelved one.
+    """A leader's queue of operations that wait for cold documents, and of commands that offload or reload documents.
 
-    commands: those that are to be proposed next.
+    It is created when a document is first offloaded or a cold document is first requested, and dropped when leadership ends.
+
+    commands: the commands to propose next.
     """
 
     __slots__ = ("_bytes", "_cache", "_coming", "_count", "_waiting", "_watches", "commands")
@@ -41,16 +44,18 @@ class ColdStorageQueue:
         self._count = 0
         self._bytes = 0
         self._coming: set[Name] = set()
-        """Documents whose records are on their way back through the log."""
+        """Documents whose reload command is in flight."""
         self.commands: list[LogCommand] = []
 
     def __len__(self) -> int:
         return self._count
 
     def wait(self, stream: StreamKey, operation: Operation) -> None:
-        """Let an operation wait for its document. Raises Overloaded."""
+        """Queue an operation until its document is loaded. Raises Overloaded."""
         if self._count >= WAITING_MAX or self._bytes >= WAITING_BYTES_MAX:
-            raise Overloaded("too many operations wait for the archive", retry_after_ms=100, bound="shelved_waiting_max")
+            raise Overloaded(
+                "too many operations are waiting for cold documents", retry_after_ms=100, bound="shelved_waiting_max"
+            )
         name = (operation.space, operation.key)
         self._cache.want(name)
         self._waiting.setdefault(name, []).append((stream, operation))
@@ -60,11 +65,11 @@ class ColdStorageQueue:
             self._watches.add(stream, operation)
 
     def brings(self, name: Name) -> bool:
-        """Whether the record of a document is on its way back through the log. Those who wait need no other one."""
+        """Return whether a reload of this document is in flight, so that its checkpoint need not be fetched again."""
         return name in self._coming
 
     def propose(self, commands: list[LogCommand]) -> None:
-        """Have documents shelved, or others brought back. From now on the leader takes no operations for them."""
+        """Queue either offload or reload commands. From now on, the leader accepts no operations for their documents."""
         self.commands += commands
         names = [(command.space, command.key) for command in commands]
         if commands[0].kind == CommandKind.SHELVE:
@@ -73,7 +78,7 @@ class ColdStorageQueue:
             self._coming.update(names)
 
     def take(self) -> list[LogCommand]:
-        """The commands of the next entry."""
+        """Dequeue the commands for the next entry."""
         size, count = 0, 0
         for command in self.commands[:COMMANDS_MAX]:
             size += len(command.payload)
@@ -84,18 +89,18 @@ class ColdStorageQueue:
         return taken
 
     def concluded(self, commands: list[LogCommand]) -> list[Waiting]:
-        """These commands were applied, or refused by Raft. Returns the operations that waited for that: they try again."""
-        if not commands or commands[0].kind not in SHELVES:  # an entry that only tells the time has none
+        """Handle commands that were applied or that Raft rejected. Returns the waiting operations, which must be retried."""
+        if not commands or commands[0].kind not in SHELVES:  # an entry that only advances the time has no commands
             return []
         return self.release(self._forget(commands))
 
     def withdraw(self) -> list[Name]:
-        """Drop the commands that are not proposed yet. Returns their documents, which stay where they are."""
+        """Drop the commands that are not yet proposed, and return their documents, which stay where they are."""
         commands, self.commands = self.commands, []
         return self._forget(commands)
 
     def _forget(self, commands: list[LogCommand]) -> list[Name]:
-        """The documents of these commands are on their way no more. Returns them."""
+        """Mark the documents of these commands as no longer in flight, and return them."""
         names = [(command.space, command.key) for command in commands]
         for name in names:
             self._cache.shelving.pop(name, None)
@@ -103,14 +108,14 @@ class ColdStorageQueue:
         return names
 
     def release(self, names: list[Name]) -> list[Waiting]:
-        """Take the operations that wait for these documents."""
+        """Remove and return the operations that wait for these documents."""
         waiting = [each for name in names for each in self._waiting.pop(name, ())]
         self._count -= len(waiting)
         self._bytes -= sum(len(operation.payload) for _, operation in waiting)
         return self._watches.take(waiting)
 
     def end(self) -> list[Waiting]:
-        """This replica leads no more, or may not serve. Take all operations."""
+        """Remove and return all operations, because this replica is no longer the leader or may not serve."""
         self._cache.shelving = {}
         self._cache.wanted = {}
         return self.release(list(self._waiting))

@@ -1,7 +1,8 @@
-"""The leader asks which senders its documents may forget, before they remember too many.
+"""Garbage collection of deduplication tables: the leader evicts senders before a document's table fills up.
 
-A sender may be forgotten when its own shard says that the last item is concluded. So the leaders of the senders are asked,
-those of the quietest ones first. What they say becomes one command, which forgets those that have sent nothing since.
+A sender may be evicted once its own shard confirms that its last item is concluded. The leader therefore queries the senders'
+leaders, starting with the least recently active senders. The responses become one command, which evicts the senders that have
+sent nothing since.
 """
 
 from __future__ import annotations
@@ -27,28 +28,32 @@ from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 
 FORGETS_FROM, KEEPS = 3 / 4, 1 / 2
-"""A document with the first share of the senders that it can remember forgets some, until it has the second."""
+"""The high and low watermarks of a deduplication table, as fractions of its capacity."""
 
 ASKED_AT_ONCE: Final = 64
-"""Senders that are asked for one document, and documents for which others are asked."""
+"""The maximum number of senders queried per document, and of documents collected concurrently."""
 
 ASKED_MAX: Final = 256
-"""Answers that all these documents wait for."""
+"""No more queries are sent while this many are outstanding across all documents."""
 
 LATER_MS: Final = 1_000.0
-"""When to begin again if all senders were asked."""
+"""The delay before starting over once all senders have been queried."""
 
 _FORGET: Final = int(CommandKind.FORGET)
 
 
 Ask = Callable[[Kind, str, str, str, bytes, Callable[[Reply, float], None]], int]
-"""See Sends._ask."""
+"""The signature of `OutboxRelay._ask`."""
 
 
 @dataclass(slots=True)
 class _Crowded:
-    """A document with many senders. missing: how many answers are missing. stay: how many of the quietest senders cannot be
-    forgotten yet. concluded: senders that may be. causes: of their answers.
+    """The garbage collection state of one document whose deduplication table is nearly full.
+
+    missing: the number of outstanding responses.
+    stay: how many of the least recently active senders cannot be evicted yet.
+    concluded: the senders that can be evicted.
+    causes: the causal dependencies of their responses.
     """
 
     missing: int = 0
@@ -59,7 +64,10 @@ class _Crowded:
 
 
 class DedupGC:
-    """The documents of one shard that have many senders. ask: see Sends._ask."""
+    """The garbage collector for the deduplication tables of one shard's documents.
+
+    ask: sends a query to another document's leader (`OutboxRelay._ask`).
+    """
 
     __slots__ = ("_ask", "_asked", "_cache", "_crowded")
 
@@ -67,11 +75,11 @@ class DedupGC:
         self._cache = cache
         self._ask = ask
         self._asked = 0
-        """Number of answers that are missing."""
+        """The number of outstanding responses."""
         self._crowded: OrderedDict[Name, _Crowded] = OrderedDict()
 
     def changed(self, live: LiveDocument) -> None:
-        """This document has heard from others, and was changed by a command, or has no room for another sender."""
+        """Start or stop collecting a document's table, after a command changed the document or the table overflowed."""
         name = live.id
         if name in self._crowded:
             if not _remembers(live, KEEPS):
@@ -81,25 +89,25 @@ class DedupGC:
 
     @property
     def urgent(self) -> bool:
-        """Whether `take` has something to do now."""
+        """Whether `take` has work to do now."""
         return self.deadline_ms == -math.inf
 
     @property
     def deadline_ms(self) -> float:
-        """When `take` has something to do."""
+        """When `take` next has work to do."""
         if self._asked >= ASKED_MAX:
             return math.inf
         return min((one.due_ms for one in self._crowded.values() if not one.missing), default=math.inf)
 
     def take(self, now_ms: float) -> tuple[list[LogCommand], list[Cause]]:
-        """Ask about senders, and forget those that have answered. Returns the commands, and what they depend on."""
+        """Query more senders, and evict those that are confirmed. Returns the commands and their causal dependencies."""
         commands, causes = [], []
         for name, crowded in list(self._crowded.items()):
             if crowded.missing or crowded.due_ms > now_ms or self._asked >= ASKED_MAX:
                 continue
             live = self._cache.peek(*name)
             if live is None or live.heard is None or not _remembers(live, KEEPS):
-                del self._crowded[name]  # its next use shows whether it still has too many
+                del self._crowded[name]  # its next use checks the table's size again
             elif name in self._cache.held:
                 crowded.due_ms = now_ms + LATER_MS
             elif crowded.concluded:
@@ -114,14 +122,14 @@ class DedupGC:
                 for heard in senders:
                     told = partial(self._told, crowded, heard)
                     self._ask(Kind.READ, heard.sender, str(live.id), WAITS_CHANNEL, encode(Question(heard.item)), told)
-            elif _remembers(live, FORGETS_FROM):  # all were asked
+            elif _remembers(live, FORGETS_FROM):  # all senders have been queried
                 crowded.stay, crowded.due_ms = 0, now_ms + LATER_MS
             else:
                 del self._crowded[name]
         return commands, causes
 
     def _told(self, crowded: _Crowded, heard: DedupEntry, reply: Reply, now_ms: float) -> None:
-        """The shard of a sender has answered."""
+        """Handle the response from a sender's shard."""
         crowded.missing -= 1
         self._asked -= 1
         if reply.failure is None and reply.payload == b"false":
@@ -131,14 +139,14 @@ class DedupGC:
             crowded.stay += 1
 
     def concluded(self, commands: list[LogCommand]) -> None:
-        """These commands were applied. Documents that still have many senders go on at once."""
+        """Handle applied commands. Documents that still have too many senders continue immediately."""
         for command in commands if self._crowded else ():
             if command.kind == _FORGET and (command.space, command.key) in self._crowded:
                 self._crowded[(command.space, command.key)].due_ms = -math.inf
 
 
 def _remembers(live: LiveDocument, share: float) -> bool:
-    """Whether a document that takes commands remembers this share of the senders that it can."""
+    """Return whether a document accepts commands and its deduplication table is filled to at least this fraction."""
     if not live.heard or live.program is None or live.frozen:
         return False
     return len(live.heard) >= live.program.settings.senders_max * share

@@ -1,20 +1,21 @@
-"""Brings the items of one document to another one: decides what its leader does next.
+"""The state machine that delivers outbox items from one document to another. It selects the next action of the sender's leader:
 
-    glance    a replica near by, which may be behind, says what the target remembers of this sender, and its fence
-    ask       if that is not enough, the target's leader says the same, and whether the target exists
-    confirm   this leader makes sure that it still leads, and that the item still waits
-    create    the target does not exist, and the item asks for it
-    deliver   the item goes into the target's log, with the fence
-    conclude  the sender is told what came of it
+    glance    read the target's deduplication entry and fence for this sender from a nearby, possibly stale replica
+    ask       if that is inconclusive, read them from the target's leader, which also reports whether the target exists
+    confirm   confirm that this replica is still the leader and that the item is still pending
+    create    create the target, if it does not exist and the item requests that
+    deliver   append the item to the target's log, together with the fence
+    conclude  report the result to the sender
 
-After the first item, the next ones are delivered at once. Anything unexpected leads back to a question, so a lost answer or a
-new leader needs no special case.
+After the first item, subsequent items are delivered immediately. Any unexpected result leads back to a query, so a lost
+response or a failover needs no special case.
 
-A fence may only be used after a confirmation that began when it was known. Otherwise a leader that was replaced could bring an
-item that is concluded and forgotten. Items from before a cut of the sender's history (a thaw, or a recovery of its shard)
-are only asked for. They may be concluded already, in the history that was lost.
+A fence may be used only after a confirmation that started once the fence was known. Otherwise a deposed leader could deliver an
+item that is already concluded and evicted from the deduplication table. Items that predate a truncation of the sender's history
+(by a thaw, or a recovery of its shard) are only queried, never delivered: they may already have been concluded in the lost
+history.
 
-Invariant: what is concluded is true for ever. An item that did not run never will.
+Invariant: a conclusion is final. An item that is reported as not having run will never run.
 """
 
 from __future__ import annotations
@@ -27,14 +28,17 @@ from cluster.shard.messages.items import Fence, Memory, Standing
 
 
 class Ending(NamedTuple):
-    """What came of an item. code: how its handler ended; runtime.ABSENT or LOST if the target does not say that it has run."""
+    """The result of delivering an outbox item.
+
+    code: the result code of its handler, or `runtime.ABSENT` or `runtime.LOST` if the target does not report having run it.
+    """
 
     code: int
     answer: bytes = b""
 
 
 class Act(enum.Enum):
-    """What to do next: see the module."""
+    """An action of the delivery state machine. The module docstring describes each one."""
 
     GLANCE = "glance"
     ASK = "ask"
@@ -45,9 +49,10 @@ class Act(enum.Enum):
 
 
 class DeliveryStateMachine:
-    """One sender and one target.
+    """The state machine that delivers one sender's outbox items to one target exactly once.
 
-    fence: what items are delivered with; None if it must be asked for. ending: what came of the present item.
+    fence: the fencing token to deliver items with, or None if it must be queried first.
+    ending: the result of the current item.
     """
 
     __slots__ = ("_creates", "_cut", "_item", "_told", "ending", "fence")
@@ -61,22 +66,28 @@ class DeliveryStateMachine:
         self._told: Memory | None = None
 
     def begin(self, item: ItemId, *, cut: bool, creates: bool) -> Act:
-        """The first item that waits. cut: it is from before a cut. creates: the target is to be created if it never existed."""
+        """Start delivering the first pending item.
+
+        cut: whether the item predates a truncation of the sender's history.
+        creates: whether to create the target if it never existed.
+        """
         self._item, self._cut, self._creates = item, cut, creates
         if cut:
             return Act.ASK
         return Act.GLANCE if self.fence is None else Act.DELIVER
 
     def glanced(self, memory: Memory | None) -> Act:
-        """The answer to GLANCE, of any age; None if there was none. It is enough if the target was there and had not heard of
-        the item: with an outdated fence the item is refused. Nothing is concluded from it.
+        """Handle the response to GLANCE, which may be arbitrarily stale, or None if there was no response.
+
+        It suffices if the target existed and had not received the item, because a stale fence makes the target reject the
+        delivery. An item is never concluded from this response.
         """
         if memory is None or memory.standing is not Standing.ALIVE or (memory.item is not None and memory.item >= self._item):
             return Act.ASK
         return self.told(memory)
 
     def told(self, memory: Memory) -> Act:
-        """The answer to ASK. It must not be older than the question."""
+        """Handle the response to ASK, which must be at least as recent as the query."""
         if memory.item == self._item:
             return self._conclude(Ending(memory.code, memory.answer))
         if self._cut or (memory.item is not None and memory.item > self._item):
@@ -87,16 +98,16 @@ class DeliveryStateMachine:
         return Act.CONFIRM
 
     def confirmed(self) -> Act:
-        """This leader still leads, and the item still waits."""
+        """Handle the confirmation that this replica is still the leader and that the item is still pending."""
         memory, self._told = self._told, None
-        assert memory is not None, "a fence was told"
+        assert memory is not None, "the target has reported a fence"
         if memory.standing is not Standing.ALIVE:
             return Act.CREATE
         self.fence = memory.fence
         return Act.DELIVER
 
     def answered(self, ending: Ending | None) -> Act:
-        """The answer to CREATE or DELIVER. ending: None unless the item is concluded by it."""
+        """Handle the response to CREATE or DELIVER. `ending` is None unless the response concludes the item."""
         if ending is not None:
             return self._conclude(ending)
         self.fence = None

@@ -1,7 +1,7 @@
-"""Entries that this leader proposed and has not applied yet, and the clients that wait for them.
+"""Tracks the entries that this leader has proposed but not yet applied, and the clients that wait for them.
 
-Invariant: every client is answered once: by apply when the entry is applied, or by `lose` when this replica can no longer learn
-the outcome.
+Invariant: every client receives exactly one reply, either when the entry is applied, or from `lose` when this replica can no
+longer learn the outcome.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.admission import Admission
 
 COMMANDS_WAITING_MAX = 65_536
-"""Commands that are proposed here and not applied yet. Above this, new ones are refused. Raft limits what waits for commit;
-this limits what waits for a slow or stalled apply."""
+"""The maximum number of proposed but unapplied commands, beyond which new ones are rejected. Raft bounds the uncommitted
+entries; this bounds the backlog of a slow or stalled apply.
+"""
 
 
 class Proposed(Struct):
-    """An entry in flight, the clients that wait for it, and its commands."""
+    """An in-flight entry, with its commands and the clients that wait for it."""
 
     index: LogIndex
     term: Term
@@ -33,8 +34,9 @@ class Proposed(Struct):
 
 
 class InflightProposals:
-    """Proposals in log order. They are in a list, which is short when it is full. An empty deque would take 600 bytes, and most
-    shards propose nothing.
+    """A queue of a leader's proposed but unapplied entries, in log order.
+
+    It uses a list, which stays short even at capacity. An empty deque would take 600 bytes, and most shards propose nothing.
     """
 
     __slots__ = ("_commands", "_waiting", "admission", "has_split")
@@ -43,7 +45,10 @@ class InflightProposals:
         self._waiting: list[Proposed] = NO_ITEMS
         self._commands = 0
         self.admission: Admission | None = None
-        """What waits to be proposed. Exists while this replica leads and many commands, or slow ones, have come."""
+        """The queue of commands that are not yet proposed.
+
+        It exists only on a leader that has received many or slow commands.
+        """
         self.has_split = False
         """Whether the last proposal splits the shard. Such an entry has no commands."""
 
@@ -60,19 +65,19 @@ class InflightProposals:
         self._commands += len(proposed.commands)
 
     def at(self, index: LogIndex) -> Proposed | None:
-        """The oldest proposal, if it is entry `index`."""
+        """Return the oldest proposal if its log index is `index`."""
         return self._waiting[0] if self._waiting and self._waiting[0].index == index else None
 
     def applied(self, proposed: Proposed) -> None:
-        """The oldest proposal was applied, and its clients are answered."""
+        """Remove the oldest proposal, which has been applied and replied to."""
         assert self._waiting[0] is proposed, "entries are applied in order"
         del self._waiting[0]
         self.has_split = self.has_split and bool(self._waiting)
         self._commands -= len(proposed.commands)
 
     def lose(self, turn: ReadyBuilder) -> None:
-        """Tell all clients that the outcome is unknown, because a proposed entry may still be committed."""
-        error = Unavailable("leadership ended while the command was on its way", applied=Applied.UNKNOWN, retry_after_ms=20)
+        """Reply to all waiting clients that the outcome is unknown, because a proposed entry may still be committed."""
+        error = Unavailable("leadership ended while the command was in flight", applied=Applied.UNKNOWN, retry_after_ms=20)
         failure = failure_of(error)
         for proposed in self._waiting:
             for stream, operation in proposed.origins:
@@ -83,4 +88,4 @@ class InflightProposals:
 
 
 NOTHING_PROPOSED = InflightProposals()
-"""Shared by all replicas that have proposed nothing. Nothing is added to it."""
+"""An empty instance shared by all replicas that have proposed nothing. It must not be modified."""

@@ -1,8 +1,10 @@
-"""What a leader does for its documents unasked. Each duty is a file, and a member of `LEADER_TASKS` (`leader_tasks.py`).
+"""The base class for background tasks that a leader runs for its documents.
 
-A duty keeps nothing that matters: the state of the documents says what is to be done, and an index on disk names those that are
-not in memory. Its commands change nothing unless their document still waits for them. So a new leader begins again from there,
-and two leaders may propose the same.
+Each task has its own module and is listed in `LEADER_TASKS` (`leader_tasks.py`).
+
+A task holds only soft state: the documents' state determines the pending work, and an on-disk index lists the documents that
+are not in memory. A task's command has no effect unless its document is still waiting for it. A new leader can therefore start
+from scratch, and two leaders may safely propose the same command.
 """
 
 from __future__ import annotations
@@ -19,11 +21,11 @@ from cluster.shard.persistence.cache import DocumentCache
 
 
 class LeaderTask:
-    """Exists while this replica leads, once a document needs it.
+    """A background task that only a shard's leader runs. It is created when a document first needs it.
 
-    operations, grants: what is for the leaders of other documents, and credit for what they have sent. The pump takes both, and
-        passes on what they answer (`cluster.core.clients.document_streams`).
-    causes: what the commands of the last `take` depend on (`cluster.shard.model.causes`).
+    operations, grants: outgoing operations for the leaders of other documents, and flow-control credit for data received from
+    them. The node core sends both and routes the responses back (`cluster.core.clients.document_streams`).
+    causes: the causal dependencies of the commands from the last `take` (`cluster.shard.model.causes`).
     """
 
     __slots__ = ("_cache", "causes", "grants", "operations")
@@ -36,17 +38,17 @@ class LeaderTask:
 
     @classmethod
     def begin(cls, cache: DocumentCache, term: Term) -> Self:
-        """For the leader of this term."""
+        """Create the task for the leader of this term."""
         return cls(cache)
 
     @staticmethod
     def concerns(live: LiveDocument) -> bool:
-        """Whether this document needs it. Cheap: asked after every change."""
+        """Return whether this document needs the task. It is called after every change, so it must be cheap."""
         return False
 
     @staticmethod
     def waits(cache: DocumentCache) -> bool:
-        """Whether other documents need it. Asked once, before the leader's first turn writes anything."""
+        """Return whether any existing document needs the task. It is called once, before the leader's first turn writes."""
         return False
 
     @property
@@ -56,29 +58,30 @@ class LeaderTask:
 
     @property
     def urgent(self) -> bool:
-        """Whether `take` has something to do now."""
+        """Whether `take` has work to do now."""
         return False
 
     @property
     def deadline_ms(self) -> float:
-        """When `take` has something to do, by this node's clock."""
+        """When `take` next has work to do, by this node's clock."""
         return math.inf
 
     def changed(self, live: LiveDocument) -> None:
-        """A document was loaded, or changed by a command."""
+        """Handle a document that was loaded, or changed by a command."""
 
     def take(self, now_ms: float, time_ms: int) -> list[LogCommand]:
-        """Commands to propose now. time_ms: the shard's time. Called before the turn writes anything: the index on disk then
-        covers everything that was saved.
+        """Return the commands to propose now. `time_ms` is the shard's time.
+
+        It is called before the turn writes anything, so the on-disk index covers every saved document.
         """
         return []
 
     def arrived(self, events: list[Reply | Delta], now_ms: float) -> None:
-        """Answers of the leaders of other documents."""
+        """Handle responses from the leaders of other documents."""
 
     def concluded(self, commands: list[LogCommand]) -> None:
-        """These commands were applied. Some may be of others."""
+        """Handle applied commands, which may include commands that this task did not propose."""
 
     def refused(self, commands: list[LogCommand], now_ms: float) -> None:
-        """Raft refused these commands."""
+        """Handle commands that Raft rejected."""
         self.concluded(commands)

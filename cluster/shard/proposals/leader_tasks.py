@@ -1,6 +1,6 @@
-"""The duties that a leader has at the moment.
+"""The set of background tasks that a leader is currently running.
 
-Most shards need only some: a duty begins when a document needs it, so that the others cost nothing.
+Most shards need only some tasks. A task starts when a document first needs it, so unused tasks cost nothing.
 """
 
 from __future__ import annotations
@@ -20,13 +20,16 @@ from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 
 LEADER_TASKS: Final[tuple[type[LeaderTask], ...]] = (Alarms, Links, OutboxRelay)
-"""Every kind, in the order in which their commands are proposed."""
+"""All task types, in the order in which their commands are proposed."""
 
 D = TypeVar("D", bound=LeaderTask)
 
 
 class LeaderTasks:
-    """Exists while `RequestTracker.led_term` is set. Every leader has the alarms."""
+    """The background tasks that one shard's leader is running, which always include `Alarms`.
+
+    It exists while `RequestTracker.led_term` is set.
+    """
 
     __slots__ = ("_cache", "_held", "_term")
 
@@ -34,30 +37,30 @@ class LeaderTasks:
         self._cache = cache
         self._term = term
         self._held: tuple[LeaderTask, ...] = (alarms,)
-        """A dictionary would take four times as much, in each of thousands of shards."""
+        """A tuple, because a dictionary would take four times the memory in each of thousands of shards."""
 
     def __iter__(self) -> Iterator[LeaderTask]:
         return iter(self._held)
 
     def find(self, kind: type[D]) -> D | None:
-        """The duty of this kind; None if no document needs it."""
+        """Return the task of this type, or None if no document has needed it."""
         for leader_task in self._held:
             if isinstance(leader_task, kind):
                 return leader_task
         return None
 
     def begin(self, *kinds: type[LeaderTask]) -> None:
-        """Take up duties, or begin again with them."""
+        """Start or restart tasks of these types."""
         begun = [kind.begin(self._cache, self._term) for kind in kinds]
         held = [*begun, *[leader_task for leader_task in self._held if not isinstance(leader_task, kinds)]]
         self._held = tuple(leader_task for kind in LEADER_TASKS for leader_task in held if isinstance(leader_task, kind))
 
     def begin_waiting(self) -> None:
-        """Take up what documents wait for that are not in memory. Call it before the turn writes anything."""
+        """Start the tasks that existing documents need, including those on disk. Call this before the turn writes anything."""
         self.begin(*[kind for kind in LEADER_TASKS if self.find(kind) is None and kind.waits(self._cache)])
 
     def changed(self, live: LiveDocument) -> None:
-        """A document was loaded, or changed by a command."""
+        """Notify the tasks of a document that was loaded or changed, starting any task that it needs."""
         for kind in LEADER_TASKS:
             if self.find(kind) is None and kind.concerns(live):
                 self.begin(kind)
@@ -66,20 +69,20 @@ class LeaderTasks:
 
     @property
     def at_rest(self) -> bool:
-        """Whether no document waits for anything. Cheap: asked after every event."""
+        """Whether no document has pending work. It is read after every event, so it must be cheap."""
         return len(self._held) == 1 and self._held[0].at_rest
 
     @property
     def urgent(self) -> bool:
-        """Whether `take` has something to do now."""
-        for leader_task in self._held:  # noqa: SIM110 - asked after every event, and `any` takes three times as long
+        """Whether `take` has work to do now."""
+        for leader_task in self._held:  # noqa: SIM110 - runs after every event, and `any` takes three times as long
             if leader_task.urgent:
                 return True
         return False
 
     @property
     def deadline_ms(self) -> float:
-        """When `take` has something to do, by this node's clock."""
+        """When `take` next has work to do, by this node's clock."""
         earliest_ms = math.inf
         for leader_task in self._held:
             if (deadline_ms := leader_task.deadline_ms) < earliest_ms:
@@ -92,5 +95,5 @@ class LeaderTasks:
 
     @property
     def causes(self) -> list[Cause]:
-        """What the commands of the last `take` depend on."""
+        """The causal dependencies of the commands from the last `take`."""
         return [cause for leader_task in self._held for cause in leader_task.causes]

@@ -1,7 +1,7 @@
-"""What the leader of a shard does with uploaded files: it takes them, and lets commands name them.
+"""The leader's handling of uploaded files: it accepts uploads, and validates the commands that reference them.
 
-Invariant: a command that names a file is proposed only when a majority of the voters has the bytes on its disks, and keeps them
-until that command was applied (`Hold`). Apply never reads them, so no replica waits for a file.
+Invariant: a command that references a file is proposed only once a majority of the voters has the file on disk and will retain
+it until the command is applied (`Hold`). Apply never reads a file's contents, so no replica has to wait for a file.
 """
 
 from __future__ import annotations
@@ -25,27 +25,30 @@ from cluster.shard.model.usage import Usage
 from cluster.storage.files import part_count
 
 SOON_MS: Final = 10
-"""Other nodes have a file some milliseconds after its leader."""
+"""A short retry delay: other nodes receive a file a few milliseconds after the leader."""
 FROM_ARCHIVE_MS: Final = 200
 
 BYTES_PER_STEP: Final = 512
-"""An uploaded file costs its space as much as a message of its size."""
+"""An uploaded file costs its space as many steps as a message of the same size."""
 
 
 class Voters(Protocol):
-    """What the voters of the shard have."""
+    """An interface that reports which uploads the voters of a shard have stored."""
 
     def hold(self, upload: str) -> bool:
-        """Whether a majority has the bytes of an upload."""
+        """Return whether a majority has the contents of an upload."""
         ...
 
     def do_not_know(self, upload: Upload) -> bool:
-        """Whether a majority does not have an upload. If its uploader was told that it is safe, a majority does."""
+        """Return whether a majority is known not to have an upload. An acknowledged upload is always on a majority."""
         ...
 
 
 class UploadedFiles:
-    """Those of one shard. Made when it is needed, because most shards have none."""
+    """The upload, validation and download operations for the files of one shard.
+
+    It is created on demand, because most shards have no files.
+    """
 
     __slots__ = ("_files", "_settings", "_uploads", "_usage", "_voters")
 
@@ -57,18 +60,19 @@ class UploadedFiles:
         self._voters = voters
 
     def take(self, live: LiveDocument, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:
-        """Take a part of a file, or say whether it may come. The answer is {"upload": id}; that to the part after the
-        last one has {"hash", "size"}, too.
+        """Start an upload, or accept one chunk of it.
 
-        Raises what `Uploads` raises, InvalidRequest if the document takes no files, and Unavailable until a majority has the
-        file.
+        The response is {"upload": id}. The response to the empty chunk that ends the upload also has "hash" and "size".
+
+        Raises InvalidRequest if the document accepts no files, and Unavailable until a majority has the file. Propagates errors
+        from `Uploads`.
         """
-        assert live.instance is not None, "it is alive"
+        assert live.instance is not None, "the document exists"
         if operation.offset < 0:
             blobs = live.instance.blobs
             if blobs is None or not blobs.takes_files:
                 raise InvalidRequest(
-                    "no message of this document takes a file, or its code is older than release 0.3: deploy it again"
+                    "this document accepts no files; if its code was deployed before release 0.3, deploy it again"
                 )
             self._usage.check(operation.space)
             settings = self._settings.by_space.get(operation.space)
@@ -80,21 +84,21 @@ class UploadedFiles:
         if hold is None:
             return b'{"upload":"%b"}' % operation.upload.encode()
         if operation.payload:
-            if self._files.has(hold.hash):  # a new leader may get a part again, and have only promised the file
+            if self._files.has(hold.hash):  # a new leader may receive a chunk again while it has a hold but not the file
                 turn.files_kept.append(hold.upload)
             self._files.want(((hold.space, hold.key), hold.upload))
             return b'{"upload":"%b"}' % operation.upload.encode()
-        if self._voters.do_not_know(((hold.space, hold.key), hold.upload)):  # its bytes went with the last leader
+        if self._voters.do_not_know(((hold.space, hold.key), hold.upload)):  # the contents were lost with the previous leader
             self._files.release(hold, turn.batch)
             raise UploadLost
         self._await_majority(hold)
         return msgspec.json.encode({"hash": hold.hash, "size": hold.size, "upload": hold.upload})
 
     def check(self, name: Name, named: list[tuple[str, int, str]], time_ms: int) -> None:
-        """Whether a message for a document may name these uploaded files: hash, size and upload of each.
+        """Check that a message to a document may reference these uploaded files, each given as (hash, size, upload ID).
 
-        Raises UploadLost for one that is no longer good, InvalidPayload for another file than was uploaded, and Unavailable
-        until it is known that a majority has the file.
+        Raises UploadLost if an upload has expired or is lost, InvalidPayload if a reference does not match its upload, and
+        Unavailable until a majority is known to have the file.
         """
         for hash, size, upload in named:
             hold = self._files.find(name, upload)
@@ -105,15 +109,17 @@ class UploadedFiles:
             elif time_ms >= hold.until_ms:
                 raise UploadLost
             elif (hold.hash, hold.size) != (hash, size):
-                raise InvalidPayload("an uploaded file is sent as its upload has answered")
+                raise InvalidPayload("the hash and size of the file do not match its upload")
             elif self._voters.do_not_know((name, upload)):
                 raise UploadLost
             else:
                 self._await_majority(hold)
 
     def copy(self, name: Name, who: str, files: Mapping[str, int], time_ms: int) -> None:
-        """Whether a document may begin as a copy that names these files. The voters of this shard may lack them, and fetch them
-        from those of the other. Raises Unavailable until a majority has them, or FileGone if nobody has one.
+        """Check that a document may be created as a copy that references these files.
+
+        This shard's voters fetch any missing files from the source shard's voters. Raises Unavailable until a majority has the
+        files, or FileGone if no node has one of them.
         """
         for hash, size in files.items():
             if hash in self._files.gone:
@@ -127,12 +133,17 @@ class UploadedFiles:
                 self._await_majority(hold)
 
     def part(self, hash: str, number: int) -> bytes:
-        """A part of a file, from 1 on. Raises Unavailable until it is here, FileGone if nobody has it, or InvalidRequest."""
+        """Return one chunk of a file, counting from 1.
+
+        Raises Unavailable until this node has the file, FileGone if no node has it, or InvalidRequest.
+        """
         try:
             return self._part(hash, number)
-        except StorageDamaged as error:  # it is no part of the replica, whose records are as good as before
+        except StorageDamaged as error:  # files are stored apart from the replica, whose checkpoints are unaffected
             self._files.note_damaged(hash)
-            raise Unavailable("this node fetches the file again", retry_after_ms=SOON_MS) from error
+            raise Unavailable(
+                "this node's copy of the file is corrupt and is being fetched again", retry_after_ms=SOON_MS
+            ) from error
 
     def _part(self, hash: str, number: int) -> bytes:
         files = self._files
@@ -142,10 +153,10 @@ class UploadedFiles:
                 raise FileGone
             if hash in files.away:
                 files.read[hash] = None
-                raise Unavailable("the file is on its way from the archive", retry_after_ms=FROM_ARCHIVE_MS)
+                raise Unavailable("the file is being fetched from the archive", retry_after_ms=FROM_ARCHIVE_MS)
             raise Unavailable("this node does not have the file yet", retry_after_ms=SOON_MS)
         if not 1 <= number <= part_count(file.size):
-            raise InvalidRequest(f"the file has {part_count(file.size)} parts")
+            raise InvalidRequest(f"the part number must be between 1 and {part_count(file.size)}")
         return files.store.part(file, number - 1)
 
     def _await_majority(self, hold: Hold) -> None:
@@ -154,5 +165,5 @@ class UploadedFiles:
 
     def _ask(self, upload: Upload) -> None:
         if not self._files.want(upload):
-            raise Overloaded("too many uploads wait for other nodes", retry_after_ms=100)
-        raise Unavailable("the file is on its way to a majority of the nodes", retry_after_ms=SOON_MS)
+            raise Overloaded("too many uploads are waiting for replication", retry_after_ms=100)
+        raise Unavailable("the file is not yet replicated to a majority of the nodes", retry_after_ms=SOON_MS)

@@ -1,16 +1,16 @@
-"""Answers reads and serves watches from applied state, at the leader.
+"""The read path: serves reads and watches from a shard's applied state, on the leader.
 
-reader              answers reads, and holds them until leadership is confirmed
-fanout              sends viewers what changed
-subscribers         sends documents what others export
-items               answers questions about what documents send each other
-viewers             single viewers, and crowds of them
-watched             one document with viewers
-presence            what the connections of one document show each other
-totals              adds up what documents give to aggregates
-live_queries            questions that wait until their answer is another one
-changes             keeps documents in the order in which they have changed for an aggregate
-connections         tells documents who watches them
-waiting_watches     cancels watches that wait to be opened
-create_on_use       creates documents that somebody uses first
+reader           serves reads, and queues them until leadership is confirmed
+fanout           sends deltas to viewers
+subscribers      sends exported values to the documents that link to them
+items            serves queries about messages between documents
+viewers          individual viewers and watch groups
+watched          the viewer state of one watched document
+presence         the ephemeral values that a document's connections share
+totals           computes one shard's part of each aggregate
+live_queries     queries that wait until their result changes
+changes          orders documents by their last change, for feeds
+connections      notifies documents when viewers connect and disconnect
+waiting_watches  tracks watches that are not yet open, so that they can be cancelled
+create_on_use    creates documents on first use
 """

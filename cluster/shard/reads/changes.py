@@ -1,11 +1,11 @@
-"""The documents of one shard in the order in which they have changed for an aggregate, for those who follow it.
+"""The index behind a feed: the documents of one shard, ordered by their last change to an aggregate.
 
-Nobody's progress is kept here. Whoever follows names a `Cursor` and gets what comes behind it, each document as it is now. So a
-slow reader costs nothing, and the next leader goes on for everybody.
+The shard stores no consumer progress. A consumer presents a `Cursor` and receives the current value of each document after it.
+A slow consumer therefore costs nothing, and any consumer can resume on the next leader.
 
-Invariant: a document is placed at the log entry of its last change, or at an earlier one for which no cursor was given yet. A
-leader that counts anew places it at the last entry that changed the document at all, which is no earlier. So a document may be
-given twice, and is never left out.
+Invariant: a document is placed at the log entry of its last change, or at an earlier entry for which no cursor has been issued
+yet. A leader that rebuilds the index places it at the last entry that changed the document in any way, which is no earlier. A
+document may therefore be delivered twice, but is never skipped.
 """
 
 from __future__ import annotations
@@ -21,15 +21,18 @@ from cluster.errors import InvalidRequest
 from cluster.shard.model.decoders import of_json
 
 Place = tuple[int, str, bool]
-"""The entry of a document's last change, its key, and whether it takes part."""
+"""The log index of a document's last change, its key, and whether it contributes to the aggregate."""
 
 
 class Cursor(Struct, frozen=True, array_like=True):
-    """Up to where somebody has the changes of a shard: the document `key` of entry `index`, or none of that entry if `key` is
-    empty. A split leaves both parts with it.
+    """A feed consumer's position in the changes of one shard. After a split, it is valid for both halves.
 
-    recoveries: the shard's line by then (`cluster.raft.lineage`). After another recovery, new entries have the numbers
-    of lost ones. since: documents that took no part in this entry, and do not since, are not told. All zero at the beginning.
+    recoveries: the shard's lineage when the cursor was issued (`cluster.raft.lineage`). After a later recovery, new entries
+    reuse the indexes of lost ones.
+    index, key: the log entry and document last delivered. An empty key means that nothing of that entry was delivered.
+    since: documents that have not contributed to the aggregate since this entry are omitted.
+
+    All fields are zero or empty at the start.
     """
 
     recoveries: int = 0
@@ -38,13 +41,16 @@ class Cursor(Struct, frozen=True, array_like=True):
     since: int = 0
 
 
-cursor_of = of_json(Cursor, InvalidRequest, "this is no cursor")
-"""Decodes the cursor that another node has sent."""
+cursor_of = of_json(Cursor, InvalidRequest, "invalid cursor")
+"""Decodes a cursor received from another node."""
 
 
 class NextChanges(Struct, frozen=True, array_like=True):
-    """What one shard has behind a cursor. end: of the shard's interval. more: whether there is more already. changes: each as
-    `{"document": key, "value": what it gives}`.
+    """One page of a shard's feed.
+
+    end: the end of the shard's hash range.
+    more: whether further changes are already available.
+    changes: one `{"document": key, "value": exported value}` for each changed document.
     """
 
     end: int
@@ -54,7 +60,10 @@ class NextChanges(Struct, frozen=True, array_like=True):
 
 
 class Changes:
-    """The order of the documents. unasked: housekeepings since the last question."""
+    """An index that orders a shard's documents by their last change to one aggregate.
+
+    unasked: the number of housekeeping rounds since the last query.
+    """
 
     __slots__ = ("_others", "_places", "_taking", "aggregate", "unasked")
 
@@ -66,7 +75,7 @@ class Changes:
         self._others = SortedList()
 
     def place(self, key: str, index: int, *, takes_part: bool) -> None:
-        """Entry `index` has changed a document."""
+        """Record that log entry `index` changed a document."""
         before = self._places.get(key)
         if before is not None:
             self._listing(before).remove(before)
@@ -78,11 +87,11 @@ class Changes:
 
     @property
     def newest(self) -> int:
-        """The last entry that has changed a document."""
+        """The index of the last entry that changed a document."""
         return max([listing[-1][0] for listing in (self._taking, self._others) if listing], default=0)
 
     def between(self, cursor: Cursor, last: int) -> Iterator[Place]:
-        """The places behind a cursor up to entry `last`, in order."""
+        """Return the changes after a cursor and up to entry `last`, in order."""
         after, end = (cursor.index, cursor.key, True), (last + 1,)
         told = max(after, (cursor.since + 1,))
         return merge(self._taking.irange(after, end, (False, False)), self._others.irange(told, end, (False, False)))

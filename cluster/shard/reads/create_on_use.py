@@ -1,14 +1,15 @@
-"""The leader creates documents on first use, if their class asks for it: `class X(Document, on_missing="create")`.
+"""Creates documents on first use if their class requests it: `class X(Document, on_missing="create")`.
 
-If a message comes first, the leader puts a creation before it, in the same entry. A read or a watch waits until a creation is
-applied, and then runs like any other. If nothing was created, it gets the failure of the creation. Only reads of one principal
-share a creation: the gate or the constructor may refuse one and take the next.
+If the first use is a message, the leader places a creation before it in the same entry. A read or watch waits until a creation
+is applied and then runs normally, or receives the creation's failure. Only reads by the same principal share a creation,
+because the gate or the constructor may refuse one principal and accept the next.
 
-The creation is an ordinary logged CREATE by the principal that came, on MISSING_CHANNEL. The constructor runs. Unless the gate
-then admits the principal, no document is created. If two creations are proposed, the second one finds the document there.
+The creation is an ordinary logged CREATE by the requesting principal, on `MISSING_CHANNEL`. The constructor runs, and the
+document is created only if the gate then admits the principal. If two creations are proposed, the second finds that the
+document already exists.
 
-Invariant: every read that waits here is answered exactly once. A deleted document is not created like this, only a key that
-never existed.
+Invariant: every waiting read receives exactly one reply. Only keys that never existed are created this way, never deleted
+documents.
 """
 
 from __future__ import annotations
@@ -23,18 +24,18 @@ from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 
 MISSING_MAX = 4096
-"""Reads and watches of a shard that wait for a creation."""
+"""The maximum number of reads and watches per shard that wait for a creation."""
 
 NO_PARAMETERS = b"{}"
 
 
 def creation(space: str, key: str, principal: str, code_hash: bytes) -> LogCommand:
-    """The command that creates a document for `principal`, who used it first."""
+    """Return the command that creates a document on its first use by `principal`."""
     return LogCommand(CommandKind.CREATE, space, key, MISSING_CHANNEL, NO_PARAMETERS, principal, b"", 0, 0, code_hash)
 
 
 class Creations:
-    """Reads and watches at one shard's leader that wait until their document is created."""
+    """A shard leader's queue of reads and watches that wait for their document to be created on first use."""
 
     __slots__ = ("_by_name", "_count", "_last", "_waiting", "_watches")
 
@@ -44,18 +45,19 @@ class Creations:
         """Creations in flight, by space, key and principal."""
         self._count = 0
         self._last = shard << 32
-        """The number of the last creation. Other shards have others: in a turn, the answers of all go to NOBODY."""
+        """The ID of the last creation. It includes the shard ID, because all shards address these replies to `NOBODY`."""
         self._watches = watches
 
     def __len__(self) -> int:
         return self._count
 
     def wait(self, stream: StreamKey, operation: Operation) -> Operation | None:
-        """Let a read wait. Returns the operation that creates the document, or None if one of the same principal is in
-        flight. Raises Overloaded.
+        """Queue a read until its document is created. Raises Overloaded.
+
+        Returns the operation that creates the document, or None if a creation by the same principal is already in flight.
         """
         if self._count >= MISSING_MAX:
-            raise Overloaded("too many reads wait for documents to be made", retry_after_ms=50, bound="missing_max")
+            raise Overloaded("too many reads are waiting for documents to be created", retry_after_ms=50, bound="missing_max")
         self._count += 1
         if operation.kind == Kind.WATCH:
             self._watches.add(stream, operation)
@@ -73,7 +75,7 @@ class Creations:
         return Operation(self._last, Kind.CREATE.value, *name, MISSING_CHANNEL, NO_PARAMETERS, cause=operation.cause)
 
     def concluded(self, replies: list[Reply]) -> list[tuple[Waiting, Failure | None]]:
-        """Creations were answered. Takes the reads that waited for them, each with the failure, or None if it can run now."""
+        """Handle replies to creations. Returns the reads that waited for them, each with its failure, or None if it can run."""
         found: list[tuple[Waiting, Failure | None]] = []
         for reply in replies:
             waiting = self._waiting.pop(reply.id, None)
@@ -89,7 +91,7 @@ class Creations:
         return found
 
     def refuse_all(self) -> list[Waiting]:
-        """Take all reads, because leadership ended."""
+        """Remove and return all reads, because leadership ended."""
         reads = [read for waiting in self._waiting.values() for read in waiting]
         self._waiting = NO_ENTRIES
         self._by_name = NO_ENTRIES

@@ -1,4 +1,4 @@
-"""Answers what shards ask about the items that documents send: see `cluster.shard.messages.items`."""
+"""Serves other shards' queries about the outbox items that documents send. See `cluster.shard.messages.items`."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from cluster.shard.model.entries import sender_in
 
 
 def answer(live: LiveDocument | None, operation: Operation) -> Reply:
-    """The answer from a document's applied state. live: None if it never existed. Raises UnknownDocument, DocumentFrozen or
-    InvalidRequest.
+    """Reply to a query from a document's applied state. `live` is None if the document never existed.
+
+    Raises UnknownDocument, DocumentFrozen or InvalidRequest.
     """
-    if live is not None and live.frozen and live.alive:  # an isolation in the system document freezes a missing one too
+    if live is not None and live.frozen and live.alive:  # an isolation can also freeze a nonexistent document
         raise DocumentFrozen(f"{live.id} is frozen: {live.frozen}", why=live.frozen)
     if operation.channel == HEARD_CHANNEL:
         return Reply(operation.id, payload=Unredacted(encode(_memory(live, operation))))
@@ -25,7 +26,7 @@ def answer(live: LiveDocument | None, operation: Operation) -> Reply:
 
 def _memory(live: LiveDocument | None, operation: Operation) -> Memory:
     if live is None or not live.epoch:
-        if operation.payload:  # then the document is created, if its class says so
+        if operation.payload:  # the error triggers creation on first use, if the class requests it
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         return Memory(Standing.NEVER, (0, 0))
     standing = Standing.ALIVE if live.alive else Standing.DELETED

@@ -1,9 +1,9 @@
-"""Questions that wait in a shard until their answer is another one, for the nodes whose clients watch an aggregate.
+"""Live queries: long polls that wait in a shard until their result changes, sent by nodes whose clients watch an aggregate.
 
-Each waits by the values that all rows of its page begin with. A row that comes or goes finds those it concerns by one look for
-each number of such values. All others cost nothing.
+Each query is indexed by the prefix that all rows of its page share. An inserted or removed row finds the affected queries with
+one lookup per distinct prefix length, and unaffected queries cost nothing.
 
-Nothing here is needed for correctness: whoever loses an answer asks again.
+Correctness does not depend on this module: a node that misses a response repeats its query.
 """
 
 from __future__ import annotations
@@ -16,17 +16,19 @@ from cluster.shard.messages.ready import StreamKey
 from cluster.shard.reads.waiting_watches import Waiting
 
 _Place = tuple[str, Row]
-"""An aggregate or an index by its full name, and the first values of rows."""
+"""The full name of an aggregate or index, and a row prefix."""
 
 
 class _LiveQuery(NamedTuple):
+    """A query that waits for its result to change, with the range of rows that can affect the result."""
+
     operation: Operation
     place: _Place
     reach: Reach
 
 
 class LiveQueryRegistry:
-    """Those about one space. Each stream has one."""
+    """An index of the live queries on one space, with at most one query per stream."""
 
     __slots__ = ("_by_place", "_by_stream", "_lengths")
 
@@ -34,19 +36,20 @@ class LiveQueryRegistry:
         self._by_stream: dict[StreamKey, _LiveQuery] = {}
         self._by_place: dict[_Place, dict[StreamKey, _LiveQuery]] = {}
         self._lengths: dict[str, dict[int, int]] = {}
-        """By full name: how many places there are with each number of first values."""
+        """For each aggregate or index, the number of registered prefixes of each length."""
 
     def __len__(self) -> int:
         return len(self._by_stream)
 
     @property
     def streams(self) -> list[StreamKey]:
-        """The streams that have a question here."""
+        """The streams that have a live query."""
         return list(self._by_stream)
 
     def add(self, stream: StreamKey, operation: Operation, reach: Reach) -> None:
-        """Keep a question, instead of the one that its stream had before. Their ids rise: one that was overtaken on its way,
-        because it had to wait for a confirmation, is not wanted any more.
+        """Register a query, replacing the stream's previous one.
+
+        Query IDs increase, so a query that was overtaken while it waited for leadership confirmation is ignored.
         """
         before = self._by_stream.get(stream)
         if before is not None and before.operation.id > operation.id:
@@ -61,7 +64,7 @@ class LiveQueryRegistry:
         self._by_place[place][stream] = question
 
     def drop(self, stream: StreamKey) -> None:
-        """This stream asks nothing any more."""
+        """Remove a stream's query, if it has one."""
         question = self._by_stream.pop(stream, None)
         if question is None:
             return
@@ -79,7 +82,7 @@ class LiveQueryRegistry:
             del self._lengths[name]
 
     def take_met(self, name: str, row: Row) -> list[Waiting]:
-        """Take the questions whose answer may be another one, because this row of an index has come or gone."""
+        """Remove and return the queries whose result may have changed because this index row was inserted or removed."""
         met = []
         for length in self._lengths.get(name, ()):
             for stream, question in self._by_place.get((name, row[:length]), {}).items():
@@ -90,7 +93,7 @@ class LiveQueryRegistry:
         return met
 
     def take_all(self) -> list[Waiting]:
-        """Take all questions."""
+        """Remove and return all queries."""
         taken = [(stream, question.operation) for stream, question in self._by_stream.items()]
         self._by_stream, self._by_place, self._lengths = {}, {}, {}
         return taken

@@ -1,11 +1,10 @@
-"""Presence: values that the connections to one document show each other. They are part of the views, but are not logged.
+"""Presence: ephemeral values that the connections to a document share. They appear in views but are not logged.
 
-A value belongs to one watch of one stream. Its name is `principal#tag`. The tag is a digest of the watch's place at its
-gateway, so the name stays the same when the leader changes. Each viewer holds a revision. All viewers at one revision share the
-patch to the newest one. A viewer that opens a watch, or is too far behind, gets all values.
+A value belongs to one watch of one stream, and is named `principal#tag`. The tag is a digest of the watch's identity at its
+gateway, so the name survives a leader change. Each viewer holds a revision, and all viewers at the same revision share the
+patch to the latest one. A viewer that opens a watch or falls too far behind receives all values.
 
-Invariant: the number of connections and the size of each value are bounded. After each delta of the fanout, the viewer's values
-are right.
+Invariant: the number of connections and the size of each value are bounded. A viewer's values are correct after every delta.
 """
 
 from __future__ import annotations
@@ -22,21 +21,21 @@ from cluster.payloads import Payload, Relayed
 from cluster.shard.messages.ready import StreamKey
 
 PRESENT_MAX: Final = 1024
-"""Connections with a value in one document."""
+"""The maximum number of connections with a presence value in one document."""
 GONE_MAX: Final = 256
-"""Removals that are kept. A viewer that is further behind gets all values."""
+"""The number of tombstones to retain. A viewer that is further behind receives all values."""
 
 _TAG_BYTES: Final = 4
 
 
 def connection_name(who: Principal, stream: StreamKey, watch: int) -> str:
-    """The name of a connection."""
+    """Return the name of a watch's connection, `principal#tag`."""
     place = f"{stream[0]}\0{stream[1]}\0{watch}".encode()
     return f"{who}#{blake2b(place, person=b'moot.presence', digest_size=_TAG_BYTES).hexdigest()}"
 
 
 class _Value(NamedTuple):
-    """The value of a connection. It is encoded once: as a member of the whole object, and as the operation that adds it."""
+    """The presence value of one connection, pre-encoded as a JSON object member and as a patch operation that adds it."""
 
     value: bytes
     member: bytes
@@ -44,7 +43,11 @@ class _Value(NamedTuple):
 
 
 class PresenceValues:
-    """The values of one document. name: of the presence field. revision: rises with every change."""
+    """The presence values of all connections to one document.
+
+    name: the name of the presence field.
+    revision: a counter that increases with every change.
+    """
 
     __slots__ = ("_changed", "_floor", "_gone", "_patches", "_values", "_whole", "name", "revision")
 
@@ -53,9 +56,9 @@ class PresenceValues:
         self.revision = 0
         self._values: dict[str, _Value] = {}
         self._changed: dict[str, int] = {}
-        """By connection: the revision of its value. In the order of revisions."""
+        """The revision at which each connection's value last changed, in revision order."""
         self._gone: dict[str, int] = {}
-        """By connection: the revision at which it went. In the order of revisions."""
+        """The revision at which each connection's value was removed, in revision order."""
         self._floor = 0
         self._whole = b""
         self._patches: dict[int, bytes] = {}
@@ -66,7 +69,11 @@ class PresenceValues:
         if known is not None and known.value == value:
             return
         if known is None and len(self._values) >= PRESENT_MAX:
-            raise Overloaded(f"{PRESENT_MAX} connections show something here", retry_after_ms=1000, bound="present_max")
+            raise Overloaded(
+                f"at most {PRESENT_MAX} connections to a document can have a presence value",
+                retry_after_ms=1000,
+                bound="present_max",
+            )
         self._begin_revision()
         self._gone.pop(connection, None)
         self._changed.pop(connection, None)
@@ -87,7 +94,7 @@ class PresenceValues:
         return True
 
     def carry_over(self, presence: Presence) -> None:
-        """The document has other code. Remove the values that it does not accept."""
+        """Remove the values that the document's new code does not accept."""
         for connection, known in list(self._values.items()):
             try:
                 fits = presence.presented(known.value) == known.value
@@ -103,14 +110,14 @@ class PresenceValues:
         return self._whole
 
     def replacement(self, whole: bytes) -> bytes:
-        """The patch that replaces whatever the viewer has by `whole`."""
+        """Return a patch that replaces all of a viewer's presence values with `whole`."""
         return b'[{"op":"add","path":"/' + self.name.encode() + b'","value":' + whole + b"}]"
 
     def since(self, revision: int) -> bytes:
-        """The patch for a viewer that has this revision.
+        """Return the patch for a viewer at this revision.
 
-        It can be applied even if an earlier patch was lost. So a removal is preceded by an addition, because `remove` fails for
-        a member that does not exist.
+        The patch must apply even if an earlier one was lost. Each removal is therefore preceded by an addition, because
+        `remove` fails on a missing member.
         """
         if revision < self._floor:
             return self.replacement(self.whole())
@@ -136,7 +143,7 @@ class PresenceValues:
 
 
 def _after(revision: int, changes: dict[str, int]) -> list[str]:
-    """The connections that changed after a revision. Does not look at the others, because `changes` is in order."""
+    """Return the connections that changed after a revision. `changes` is ordered, so older entries are not scanned."""
     found = []
     for connection, changed in reversed(changes.items()):
         if changed <= revision:
@@ -159,6 +166,6 @@ def joined(patch: Payload, more: bytes) -> Payload:
 
 
 def with_member(view: Payload, name: str, value: bytes) -> Relayed:
-    """Put a member first in a view. There it stays when a patch adds other members, or puts them in order."""
+    """Insert a member at the start of a view, where it stays when a patch adds or reorders other members."""
     member = b"{" + msgspec.json.encode(name) + b":" + value
     return Relayed(member + (b"}" if view == b"{}" else b"," + view[1:]))

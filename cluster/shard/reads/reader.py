@@ -1,8 +1,8 @@
-"""Answers reads, listings and new watches from applied state.
+"""Serves reads, listings and new watches from applied state.
 
-A linearizable read waits for two things: the leader confirms, after the read arrived, that it still leads; and everything that
-was committed by then is applied (Raft paper section 8, thesis 6.4). All reads that wait share one confirmation. With leases
-most reads need none, because no other replica can lead yet (thesis 6.4.1).
+A linearizable read uses ReadIndex (Raft paper section 8, thesis 6.4). It waits until the leader has confirmed its leadership
+after the read arrived, and until everything committed by then is applied. All waiting reads share one confirmation. With leader
+leases most reads need no confirmation, because no other replica can be the leader yet (thesis 6.4.1).
 """
 
 from __future__ import annotations
@@ -60,18 +60,18 @@ from cluster.storage.records import RecordStore
 
 LIST_PAGE_MAX = 1000
 LIST_ROWS_MAX = 4096
-"""Records that are read for one page. If many of them are of deleted documents, the page is short, and the next one
-continues.
+"""The maximum number of checkpoints scanned for one page. If many belong to deleted documents, the page is short and the next
+one continues the scan.
 """
 LIST_BYTES_MAX = 4 * 1024 * 1024
-"""The same for the bytes of these records, and one record more."""
+"""The maximum total size of those checkpoints, which the last one may exceed."""
 READS_WAITING_MAX = 65_536
 READS_AT_ONCE = 64
-"""Reads that are answered before the time is looked at, unless one of them is of a large document or runs code."""
+"""The number of reads served between clock checks, unless one of them reads a large document or runs code."""
 
 
 def _with_code(answer: bytes, code_hash: bytes) -> Relayed:
-    """The answer to an HTTP request, which tells the page what code has made it."""
+    """Add the code version to an HTTP response, so that the page can detect which code produced it."""
     return Relayed(b'{"code":"%b",%b' % (code_name(code_hash).encode(), answer[1:]))
 
 
@@ -79,13 +79,14 @@ _file_with_code = lru_cache(FILES_KEPT_MAX)(_with_code)
 
 
 class Unanswered(Struct):
-    """Reads, watches and queries of a batch that have to wait, by what they wait for.
+    """The reads, watches and queries of a batch that cannot be served yet, grouped by what they wait for.
 
-    outdated: for an upgrade of their document, or until all documents are counted. shelved: for documents from the archive.
-    missing: for the creation of their document; each with the reply for when it is not created.
-    begun: for a later turn, because their view takes long to make.
-    confirmed: whether this replica led when the reads had arrived, so that it knows whether a document is missing.
-    met_large: whether a large document was read, or one whose reads run code. Then it is time to look at the clock.
+    outdated: waiting for a document upgrade, or for the scan that computes an aggregate.
+    shelved: waiting for a cold document to be loaded.
+    missing: waiting for their document to be created, each with the reply to send if it is not.
+    begun: waiting for a later turn, because their view is slow to build.
+    confirmed: whether leadership was confirmed after the reads arrived, so that a missing document is known not to exist.
+    met_large: whether a read hit a large document or one whose reads run code. The caller should then check the clock.
     """
 
     outdated: list[Waiting] = []
@@ -97,16 +98,18 @@ class Unanswered(Struct):
 
     @property
     def waiting(self) -> list[Waiting]:
-        """All of them."""
+        """All waiting operations."""
         return [*self.outdated, *self.shelved, *self.begun, *[(stream, operation) for stream, operation, _ in self.missing]]
 
 
 @dataclass(frozen=True, slots=True)
 class ReaderDependencies:
-    """The node-wide collaborators of `Reader`.
+    """The node-wide dependencies of `Reader`.
 
     One instance serves all replicas of a node, so an idle shard pays for one reference.
-    connection_grace_ms: see `Connections`. clock, watched_totals: see `Totals`.
+
+    connection_grace_ms: see `Connections`.
+    clock, watched_totals: see `Totals`.
     """
 
     metadata: MetadataCache
@@ -119,7 +122,7 @@ class ReaderDependencies:
 
 
 class Reader:
-    """Runs the reads of one shard. `RequestTracker` decides when each may run."""
+    """Executes the reads of one shard against its applied state. `RequestTracker` decides when each read may run."""
 
     __slots__ = (
         "_cache",
@@ -150,22 +153,19 @@ class Reader:
         self._records = records
         self._fanout = fanout
         self.upgrades: Upgrades | None = None
-        """The upgrades that documents wait for before they are read. `RequestTracker` sets it when it answers reads
-        as a leader."""
+        """The upgrades that must be applied before documents are read. `RequestTracker` sets this on the leader."""
         self.connections: Connections | None = None
-        """Exists while some document wants to know its connections."""
+        """Created once a document tracks connections."""
         self.waiting_watches = WaitingWatches()
         self.term = 0
-        """The term in which this replica leads and serves, else 0."""
+        """The term in which this replica is the serving leader, or 0."""
 
     def run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
-        """Answer one read, listing or watch, or a change of a watch, from the applied state. If it has to wait, it is among the
-        `unanswered`.
-        """
+        """Serve one read, listing, watch or watch update from the applied state, or add it to `unanswered` if it must wait."""
         work = self._shared.work
         began_s = work.clock()
         self._run(stream, operation, turn, now_ms, unanswered)
-        if operation.kind != Kind.ARGUMENTS:  # `Fanout` notes these
+        if operation.kind != Kind.ARGUMENTS:  # `Fanout` accounts for these
             work.read(began_s, (operation.space, operation.key), operation.principal)
 
     def _run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
@@ -210,7 +210,7 @@ class Reader:
             self._cache.unreadable = error.message
             reply = Reply(operation.id, failure=failure_for_clients(error))
         except StorageError:
-            raise  # the storage engine failed, so the node must stop; clients ask another node
+            raise  # the storage engine failed, so the node must stop; clients retry on another node
         except Shelved:
             unanswered.shelved.append((stream, operation))
             return
@@ -231,9 +231,11 @@ class Reader:
             here = live.position if live is not None else Position(0, 0)
             fits = wanted <= here and (not wanted.epoch or wanted.epoch == here.epoch)
             if not fits and live is not None and (refused := of_stranger(live, Principal.parse(operation.principal))):
-                raise refused  # its position is not for strangers either
-            if wanted > here:  # checked first: a replica that is behind knows neither whether the document exists nor its epoch
-                raise Unavailable(f"the document is at {here} here, not yet at {wanted}", retry_after_ms=20)
+                raise refused  # do not reveal the position to an unauthorized client
+            if wanted > here:  # checked first: a lagging replica knows neither whether the document exists nor its epoch
+                raise Unavailable(
+                    f"the document is at {here} on this replica and has not reached {wanted} yet", retry_after_ms=20
+                )
             if not fits:
                 raise PositionRewound(f"the document is at {here}", current=here)
         if live is None:
@@ -248,7 +250,7 @@ class Reader:
         return live
 
     def _awaits_upgrade(self, live: LiveDocument, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> bool:
-        """Whether this must wait until its document is upgraded. Then it is among the `unanswered`."""
+        """Return whether an operation must wait for its document to be upgraded, and if so add it to `unanswered`."""
         if self.upgrades is None or not self.upgrades.due(live):
             return False
         unanswered.outdated.append((stream, operation))
@@ -256,7 +258,7 @@ class Reader:
 
     @staticmethod
     def _prepares(live: LiveDocument, who: Principal, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> bool:
-        """Whether a view can be made in little time. If not, a part of the work is done, and this is among the `unanswered`."""
+        """Return whether the view can be built quickly. If not, do one slice of the work and add the read to `unanswered`."""
         assert live.instance is not None
         if live.instance.prepare(who):
             return True
@@ -265,7 +267,7 @@ class Reader:
         return False
 
     def _read(self, stream: StreamKey, operation: Operation, now_ms: float, unanswered: Unanswered) -> Reply | None:
-        """Answer a read. None if it must wait until its document is upgraded, or its view is prepared."""
+        """Serve a read. Returns None if it must wait for its document to be upgraded or its view to be prepared."""
         live = self._living(operation, now_ms, unanswered)
         assert live.instance is not None
         awaited = operation.consistency == Consistency.LINEARIZABLE
@@ -298,14 +300,12 @@ class Reader:
         return Reply(operation.id, live.epoch, live.index, shown)
 
     def _page(self, operation: Operation) -> Reply:
-        """A file that the newest code shows to everybody. The answer is the same for a key that no document has."""
+        """Serve a public file of the latest code. The response does not depend on whether the document exists."""
         program = self._shared.programs.get(self._shared.metadata.code_for(operation.space, operation.key))
         return Reply(operation.id, payload=_file_with_code(program.public_file(operation.payload), program.code_hash))
 
     def _with_part(self, shown: bytes, operation: Operation) -> bytes:
-        """The blob that somebody sees, with the part of its file that is wanted. One whose bytes are in the state has them
-        already.
-        """
+        """Add the requested chunk of the file to a blob, unless the blob's contents are stored inline in the state."""
         blob = msgspec.json.decode(shown)
         if "data" in blob:
             return shown
@@ -313,14 +313,14 @@ class Reader:
         return msgspec.json.encode({**blob, "data": base64.b64encode(part).decode("ascii")})
 
     def _part(self, operation: Operation) -> Reply:
-        """A part of a file. The gateway has seen that the caller may have it."""
+        """Serve one chunk of a file. The gateway has already authorized the caller."""
         hash, _, part = operation.channel.partition("/")
         return Reply(operation.id, payload=Unredacted(self._files.part(hash, int(part))))
 
     def _upload(self, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> Reply:
-        """Somebody uploads a file, which he wants to send to the document."""
+        """Handle one step of a file upload to a document."""
         live = self._living(operation, now_ms, unanswered)
-        assert live.instance is not None, "it is alive"
+        assert live.instance is not None, "the document exists"
         who = Principal.parse(operation.principal)
         admitted = live.instance.admits(who)
         self._observer.report_read_failures(live, who)
@@ -336,8 +336,9 @@ class Reader:
     def _watch(
         self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered
     ) -> Reply | None:
-        """Open a watch. None if it must wait until its document is upgraded or was told about the connection, or its view is
-        prepared.
+        """Open a watch.
+
+        Returns None if it must wait for an upgrade, for its connect command, or for its view to be prepared.
         """
         live = self._living(operation, now_ms, unanswered)
         if self._awaits_upgrade(live, stream, operation, unanswered):
@@ -365,7 +366,9 @@ class Reader:
         return Reply(operation.id, live.epoch, live.index)
 
     def _follow(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> Reply | None:
-        """A document follows an export, also of one that does not exist yet. None if it must wait until that is upgraded."""
+        """Subscribe a document to an export, whose source need not exist yet. Returns None if the source must be upgraded
+        first.
+        """
         if (operation.space, operation.key) in self._cache.held:
             raise compared()
         live = self._cache.find(operation.space, operation.key)
@@ -379,7 +382,7 @@ class Reader:
         return Reply(operation.id)
 
     def _answer_document(self, operation: Operation) -> Reply:
-        """Another document asks about what documents send each other."""
+        """Serve another document's query about outbox items."""
         if (operation.space, operation.key) in self._cache.held:
             raise compared()
         live = self._cache.find(operation.space, operation.key)
@@ -388,8 +391,9 @@ class Reader:
         return reply
 
     def _count(self, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> Reply | None:
-        """Answer with this shard's part of an aggregate. None if it must wait until documents are counted, or until there is
-        another part than the sender has.
+        """Serve this shard's part of an aggregate.
+
+        Returns None if the query must wait until documents are counted, or until the result differs from the sender's copy.
         """
         if self._cache.totals is None:
             shared = self._shared
@@ -405,23 +409,23 @@ class Reader:
         return Reply(operation.id, epoch=self.term, payload=Unredacted(part))
 
     def get_connections(self) -> Connections:
-        """The connections of the shard; created on first use. Only for the leader."""
+        """Return the shard's `Connections`, creating it on first use. Only the leader may call this."""
         if self.connections is None:
             self.connections = Connections(self._cache, self._fanout, self.waiting_watches, self._shared.connection_grace_ms)
         return self.connections
 
     def _list(self, operation: Operation) -> Reply:
-        """A page of this shard's living documents with a key prefix, in the order of their keys."""
+        """Return a page of this shard's existing documents that match a key prefix, in key order."""
         limit = operation.page_size or 100
         if not 1 <= limit <= LIST_PAGE_MAX:
-            raise InvalidRequest(f"a page has 1 to {LIST_PAGE_MAX} documents, not {limit}")
+            raise InvalidRequest(f"the page size must be between 1 and {LIST_PAGE_MAX}, not {limit}")
         try:
             after = base64.b64decode(operation.page_token, altchars=b"-_", validate=True).decode()
         except ValueError as error:
-            raise InvalidRequest("the page token is not one of ours") from error
+            raise InvalidRequest("invalid page token") from error
         if operation.prefix:
             check_key(operation.prefix)
-        if operation.shard_end not in (-1, self._cache.interval[1]):  # or a part would be taken for all
+        if operation.shard_end not in (-1, self._cache.interval[1]):  # otherwise a partial listing would look complete
             raise self._cache.moved_away(f"shard with hashes up to {operation.shard_end - 1:08x}")
         documents: list[dict[str, str | int]] = []
         more = ""
@@ -446,9 +450,10 @@ class Reader:
         return Reply(operation.id, 0, 0, Stateless(msgspec.json.encode({"documents": documents, "next_page_token": more})))
 
     def _rows(self, space: str, prefix: str, after: str, count: int) -> tuple[list[tuple[str, bytes]], bool]:
-        """The next records in the order of their keys, as far as LIST_BYTES_MAX reaches, and whether there are no others.
-        Documents that this turn created are included without a body: they are in memory, and their records cannot be read
-        before the turn's write.
+        """Return the next checkpoints in key order, up to `LIST_BYTES_MAX`, and whether they are the last ones.
+
+        Documents created in this turn are included with an empty body: they are in memory, and their checkpoints cannot be read
+        until the turn's write.
         """
         rows: list[tuple[str, bytes]] = []
         size = 0
@@ -467,8 +472,10 @@ class Reader:
 
 
 def _is_leased(operation: Operation) -> bool:
-    """Whether a lease is enough. It is not for what cannot be undone: operations that open or change a watch, which run in the
-    order of arrival, questions that may begin to wait, the beginning of an upload, and refusals of commands.
+    """Return whether a leader lease suffices to serve this operation.
+
+    It does not for operations that cannot be undone: opening or changing a watch (which run in arrival order), queries that may
+    become live queries, the start of an upload, and rejections of commands.
     """
     return not (operation.stays or operation.kind in _UNLEASED)
 
@@ -477,11 +484,12 @@ _UNLEASED = COMMAND_KINDS | {Kind.ARGUMENTS, Kind.UPLOAD}
 
 
 class WaitingReads:
-    """Reads, and refusals of commands, that wait until leadership is confirmed, in batches. Each batch has a number, its
-    `context`, which is never reused.
+    """A queue of reads and command rejections that wait for leadership to be confirmed.
 
-    A lease confirms leadership in advance. Batches under a lease are kept apart, because their answers are dropped if the lease
-    ends too early. Those that cannot be undone always wait for a round of heartbeats.
+    They are confirmed in batches. Each batch has a unique number, its `context`.
+
+    A lease confirms leadership in advance. Batches under a lease are kept separately, because their replies are discarded if
+    the lease expires too early. Operations that cannot be undone always wait for a round of heartbeats.
     """
 
     __slots__ = (
@@ -503,7 +511,7 @@ class WaitingReads:
         self._held: dict[tuple[str, str], list[Waiting]] = NO_ENTRIES
         self._context = 0
         self._count = 0
-        """Watches that are cancelled count until they leave their batch, because they take memory."""
+        """The number of queued reads. It includes cancelled watches, which use memory until they leave their batch."""
         self._watches = watches
 
     def __len__(self) -> int:
@@ -516,21 +524,21 @@ class WaitingReads:
 
     @property
     def arrived(self) -> bool:
-        """Whether there are reads for which no confirmation was requested yet."""
+        """Whether there are reads for which no confirmation has been requested yet."""
         return bool(self._arrived)
 
     @property
     def held(self) -> Collection[tuple[str, str]]:
-        """The documents that reads wait for. The first ones have waited longest."""
+        """The documents that held reads are waiting for, oldest first."""
         return self._held.keys()
 
     @property
     def unasked(self) -> bool:
-        """Whether a confirmation should be requested: reads wait, and none is in progress."""
+        """Whether a confirmation should be requested: reads are waiting and no confirmation is in progress."""
         return bool(self._arrived) and not self._asked
 
     def add(self, stream: StreamKey, operation: Operation) -> bool:
-        """Add a read. False if too many wait already."""
+        """Queue a read. Returns False if the queue is full."""
         if self._count >= READS_WAITING_MAX:
             return False
         self._count += 1
@@ -542,13 +550,14 @@ class WaitingReads:
         return True
 
     def add_confirmed(self, reads: list[Waiting]) -> None:
-        """Add reads that need no confirmation: they may be answered with what is applied."""
+        """Queue reads that need no confirmation and can be served from the current applied state."""
         self._await(reads)
         self._confirmed = [*self._confirmed, (0, reads)]
 
     def begin(self, *, by_lease: bool = False) -> int | None:
-        """Begin a batch with everything that arrived, or only with what a lease may answer. Returns its context; None if there
-        is nothing.
+        """Start a batch with all new reads, or with only those that a lease may serve.
+
+        Returns its context, or None if empty.
         """
         if not self._arrived:
             return None
@@ -566,8 +575,9 @@ class WaitingReads:
         return self._context
 
     def confirm(self, context: int, index: int, *, by_lease: bool = False) -> None:
-        """Leadership is confirmed for a batch. It can be answered when `index` is applied. The batch may be gone, if its reads
-        were refused because this replica may not serve any more.
+        """Record that leadership is confirmed for a batch, which can be served once `index` is applied.
+
+        The batch may no longer exist if its reads were rejected because this replica stopped serving.
         """
         batch = self._asked.pop(context, None)
         if batch is None:
@@ -579,7 +589,7 @@ class WaitingReads:
 
     @property
     def waits(self) -> bool:
-        """Whether a read waits until more is applied."""
+        """Whether a read is waiting for more entries to be applied."""
         return bool(self._confirmed or self._leased)
 
     def answerable(self, applied: int) -> bool:
@@ -589,7 +599,7 @@ class WaitingReads:
         return any(index <= applied for index, _ in (*self._confirmed, *self._leased))
 
     def ready(self, applied: int) -> list[Waiting]:
-        """Take reads that can be answered when `applied` is applied, at most READS_AT_ONCE."""
+        """Remove and return up to `READS_AT_ONCE` reads that can be served at the applied index."""
         if not self._confirmed:
             return []
         ready, self._confirmed = _split(self._confirmed, applied, READS_AT_ONCE)
@@ -597,19 +607,19 @@ class WaitingReads:
         return self._watches.take(ready)
 
     def put_back(self, applied: int, reads: list[Waiting]) -> None:
-        """There was no time for these, which `ready` returned last. They are the first of the next call."""
+        """Requeue, at the front, reads that `ready` just returned but that did not fit into the time slice."""
         self._await(reads)
         self._confirmed = [(applied, reads), *self._confirmed]
 
     def _await(self, reads: list[Waiting]) -> None:
-        """These reads wait again."""
+        """Account for reads that reenter the queue."""
         self._count += len(reads)
         for stream, operation in reads:
             if operation.stays:
                 self._watches.add(stream, operation)
 
     def ready_by_lease(self, applied: int) -> list[Waiting]:
-        """The same for reads under a lease. If the lease has ended when they are answered, give them back with `ask_again`."""
+        """Like `ready`, for reads under a lease. If the lease expires before they are served, pass them to `ask_again`."""
         if not self._leased:
             return []
         ready, self._leased = _split(self._leased, applied, READS_AT_ONCE)
@@ -617,17 +627,17 @@ class WaitingReads:
         return ready
 
     def ask_again(self, reads: list[Waiting]) -> None:
-        """The lease ended before these were answered. They wait for a round of heartbeats."""
+        """Requeue reads whose lease expired before they were served. They now wait for a round of heartbeats."""
         self._arrived = reads + self._arrived
         self._count += len(reads)
 
     def go_on(self, reads: list[Waiting]) -> None:
-        """The answers to these, which `ready` or `ready_by_lease` returned, are begun. They go on in a later turn."""
+        """Requeue partially served reads from `ready` or `ready_by_lease`, to continue in a later turn."""
         self._await(reads)
         self._arrived = reads + self._arrived
 
     def hold(self, reads: list[Waiting]) -> None:
-        """Keep reads, which `ready` or `ready_by_lease` returned, until their documents are upgraded."""
+        """Hold reads from `ready` or `ready_by_lease` until their documents are upgraded."""
         if not self._held:
             self._held = {}
         for read in reads:
@@ -635,23 +645,23 @@ class WaitingReads:
         self._await(reads)
 
     def release(self, documents: Iterable[tuple[str, str]]) -> None:
-        """Run the held reads of these documents again. Those whose document is not upgraded yet will be held again."""
+        """Retry the held reads of these documents. A read is held again if its document is still not upgraded."""
         released = [read for name in documents for read in self._held.pop(name, NO_ITEMS)]
         if released:
             self._arrived = released + self._arrived
 
     def release_all(self) -> None:
-        """Run all held reads again."""
+        """Retry all held reads."""
         self.release(list(self._held))
 
     def refuse(self, context: int) -> list[Waiting]:
-        """Take a batch that cannot be confirmed."""
+        """Remove and return a batch that cannot be confirmed."""
         reads = self._asked.pop(context, [])
         self._count -= len(reads)
         return self._watches.take(reads)
 
     def refuse_all(self) -> list[Waiting]:
-        """Take all reads, because this replica does not lead or may not serve any more."""
+        """Remove and return all reads, because this replica is no longer the leader or may not serve."""
         reads = [read for batch in self._asked.values() for read in batch] + self._arrived
         reads += [read for held in self._held.values() for read in held]
         reads += [read for _, batch in self._confirmed + self._leased for read in batch]
@@ -667,7 +677,7 @@ class WaitingReads:
 def _split(
     confirmed: list[tuple[int, list[Waiting]]], applied: int, count: int
 ) -> tuple[list[Waiting], list[tuple[int, list[Waiting]]]]:
-    """The first `count` reads that can be answered when `applied` is applied, and the batches that must wait."""
+    """Return the first `count` reads that can be served at the applied index, and the batches that must keep waiting."""
     ready: list[Waiting] = []
     later = []
     for index, reads in confirmed:

@@ -1,21 +1,20 @@
-"""Adds up what the documents of one shard give to the aggregates of their space.
+"""Computes one shard's part of each aggregate from the exports of its documents.
 
-The documents of a space are counted when somebody asks first. A record has what its document gives
-(`DocumentCheckpoint.shown`), so nothing
-is loaded for this. From then on only documents that changed are looked at, and what each gave before is taken back. All of this
-is in memory: the next leader counts again, and after a split both shards do.
+The first query on a space triggers a full scan, which the code calls counting. Each checkpoint includes its document's exports
+(`DocumentCheckpoint.shown`), so the scan loads no documents. The totals are then maintained incrementally: each changed
+document's previous contribution is replaced. All of this state is in memory, so a new leader scans again, as do both shards
+after a split.
 
-While somebody follows an aggregate, its documents are also kept in the order of their changes (`cluster.shard.reads.changes`).
-Nodes whose clients watch one have questions that wait here (`cluster.shard.reads.live_queries`). Meanwhile changed documents
-are
-looked at without being asked for, for a bounded part of the time.
+While an aggregate has feed consumers, its documents are also ordered by their last change (`cluster.shard.reads.changes`).
+Nodes whose clients watch an aggregate register live queries (`cluster.shard.reads.live_queries`). While any are registered,
+changed documents are processed in the background, within a bounded share of the node's time.
 
-A new aggregate comes with new code, which documents get when they are used. The leader has those upgraded that nobody uses,
-some in each housekeeping. Until then, an aggregate leaves out a document if it would tell more than that document's own code
-declares: the new code may mask a value that the old code exports.
+A new aggregate arrives with new code, which documents receive when they are used. The leader upgrades idle documents, a few in
+each housekeeping round. Until then, an aggregate omits a document if it would reveal more than that document's own code
+declares, because the new code may mask a value that the old code exports.
 
-Invariant: a total contains of each document that is counted: what `changed` has of it, or else `shown` of the document in
-memory, or else that of its record.
+Invariant: each counted document contributes its entry in `changed` if it has one, otherwise `shown` of the in-memory document,
+otherwise `shown` of its checkpoint.
 """
 
 from __future__ import annotations
@@ -48,31 +47,38 @@ from cluster.storage import keys
 from cluster.storage.records import RecordStore
 
 SLICE_BYTES = 32 * 1024
-"""Records that are counted in one turn. This takes a few milliseconds."""
+"""The amount of checkpoint data scanned in one turn, which takes a few milliseconds."""
 CHANGED_AT_ONCE = 64
-"""Changed documents that are looked at in one turn. That takes longer, because it runs code of the author."""
+"""The number of changed documents processed in one turn. They are slower to process, because the author's code runs."""
 CHANGED_MAX = 8192
-"""Changed documents that may wait until somebody asks. To look at all takes half a second, in slices."""
+"""The maximum backlog of changed documents between queries. Processing all of them takes half a second, in slices."""
 OUTDATED_MAX: Final = 65_536
-"""Documents that are known to need newer code. If there are more, the space is counted again when these have it."""
+"""The maximum number of documents tracked as needing newer code. If there are more, the space is rescanned once these are
+upgraded.
+"""
 UPGRADED_AT_ONCE: Final = 256
-"""Documents that one housekeeping has upgraded. They are about a second apart."""
+"""The number of documents upgraded per housekeeping round. Rounds are about a second apart."""
 FORGOTTEN_AFTER: Final = 60
-"""A space is forgotten after so many housekeepings in which nobody asked, and the order of changes if nobody followed them."""
+"""The number of housekeeping rounds after which an unqueried space's totals, or an unread feed's index, are dropped."""
 LOOK_EVERY_MS: Final = 20.0
-"""Documents that somebody watches are looked at no more often than this, however often they change."""
+"""The minimum interval between processing changed documents for live queries, however often they change."""
 REST_FACTOR: Final = 20
-"""After a look all shards here rest for so many times as long as it took, unless somebody asks. So watching takes at most a
-twentieth of a node's time: a tenth of what a node works that waits for its disk and its peers half of the time."""
+"""After background processing, the shards of a node pause for this multiple of the time it took, unless a query arrives. Live
+queries therefore use at most a twentieth of the node's time, which is a tenth of the working time of a node that waits for its
+disk and peers half of the time.
+"""
 SOON: Final = 1
-"""As `Operation.last_change`, of a question that need not have what nobody has looked at yet."""
+"""The `Operation.last_change` of a query that need not reflect changes that are still unprocessed."""
 STANDING_MAX: Final = 16_384
-"""Questions that wait in one shard. Each takes about a kilobyte."""
+"""The maximum number of live queries per shard. Each takes about a kilobyte."""
 
 
 class Part(Struct, frozen=True, omit_defaults=True):
-    """The answer of one shard. upgraded: whether all its documents have the newest code that they get. merged: for
-    `cluster.documents.runtime.Merged`. left_out: see `cluster.session.operations.Found`; 0 if this is no page of an index.
+    """One shard's partial result for an aggregate query.
+
+    upgraded: whether all of the shard's documents run the latest code that applies to them.
+    merged: the input for `cluster.documents.runtime.Merged`.
+    left_out: see `cluster.session.operations.Found`. It is 0 unless this is a page of an index.
     """
 
     upgraded: bool
@@ -81,25 +87,31 @@ class Part(Struct, frozen=True, omit_defaults=True):
 
 
 def mark_of(part: bytes) -> int:
-    """Tells the encoded parts of a shard apart. It is never 0."""
+    """Return a non-zero fingerprint of an encoded partial result."""
     return int.from_bytes(blake2b(part, digest_size=6).digest()) or 1
 
 
 def _unless(withheld: tuple[str, ...], aggregate: str, shown: bytes | None) -> bytes | None:
-    """What a document gives to an aggregate. A withheld value is like an export that has failed."""
+    """Return a document's contribution to an aggregate. A withheld value is treated like a failed export."""
     return b"" if aggregate in withheld else shown
 
 
 class _Count:
-    """The documents of one space.
+    """The aggregation state of one space in one shard.
 
-    deployments: of the space, when counting began. totals: by the names of its aggregates. followed: the same for those that
-    somebody follows. after: all documents up to this key are counted; None when all are. changed: documents that have changed
-    since, in this order, each with the log entry of that change and what it gave before. wanted: somebody waits until changes
-    up to this entry are looked at. outdated: documents that need newer code. more: whether there are others. unasked:
-    housekeepings since the last question. standing: who waits for another answer. rests_until_ms: when changed documents are
-    looked at for these. withheld: the aggregates that leave out a document with other code. declared: the aggregates of each
-    code that was met.
+    deployments: the space's deployment count when the scan began.
+    totals: the running total of each aggregate, by name.
+    followed: the change order of each aggregate that has feed consumers, by name.
+    after: the last key scanned, or None once the scan is complete.
+    changed: the documents changed since they were counted, in order, each with the change's log index and its old contribution.
+    wanted: the log index up to which a waiting query needs changes to be processed.
+    outdated: the documents that need newer code.
+    more: whether there are outdated documents that `outdated` does not list.
+    unasked: the number of housekeeping rounds since the last query.
+    standing: the live queries.
+    rests_until_ms: when changed documents may next be processed for live queries.
+    withheld: for each document with different code, the aggregates that omit it.
+    declared: the aggregates of each code version encountered.
     """
 
     __slots__ = (
@@ -134,7 +146,7 @@ class _Count:
         self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
 
     def lacks(self, index: int) -> bool:
-        """Whether some changes up to this entry are not looked at."""
+        """Return whether any change up to this log index is still unprocessed."""
         return self.after is not None or (bool(self.changed) and next(iter(self.changed.values()))[0] <= index)
 
     @property
@@ -143,25 +155,28 @@ class _Count:
 
     @property
     def deadline_ms(self) -> float:
-        """When changed documents are to be looked at for those who wait."""
+        """When changed documents should next be processed for live queries."""
         return self.rests_until_ms if self.changed and len(self.standing) else math.inf
 
     @property
     def lacking(self) -> tuple[bool, list[int]]:
-        """What every answer says about documents that it lacks."""
+        """The information about missing documents that every response includes."""
         return self.complete, [total.left_out for total in self.totals.values()]
 
     @property
     def complete(self) -> bool:
-        """Whether all documents have the newest code that they get."""
+        """Whether all documents run the latest code that applies to them."""
         return not (self.outdated or self.more)
 
 
 class Totals:
-    """Exists while the replica leads and somebody has asked for an aggregate.
+    """Maintains one shard's part of each aggregate and serves queries on it.
 
-    clock: monotonic milliseconds. watched: the instances on this node that have live queries; they share one time budget.
-    due: questions that waited and must be answered again. The replica takes them after each call.
+    It is created by the first aggregate query, and dropped when leadership ends.
+
+    clock: returns monotonic milliseconds.
+    watched: the instances on this node that have live queries. They share one time budget.
+    due: live queries that must be evaluated again. The replica collects them after each call.
     """
 
     __slots__ = ("_awaited", "_cache", "_changes", "_clock", "_counts", "_metadata", "_programs", "_records", "_watched", "due")
@@ -185,22 +200,22 @@ class Totals:
         self._changes = 0
         """The log entry of the last change of a counted document."""
         self._awaited = False
-        """Whether somebody waits until documents are counted."""
+        """Whether a query is waiting for documents to be counted."""
         self.due: list[Waiting] = []
 
     def answer(self, operation: Operation) -> bytes | None:
-        """This shard's part of an aggregate, or of a page. None if documents must be counted first: `count_on` says when to ask
-        again.
+        """Return this shard's part of an aggregate or page, or None if documents must be counted first.
 
-        A question waits for the changes before it, and for no later ones. So it is answered however fast documents change.
+        In the latter case, `count_on` signals when to retry. A query waits only for the changes that precede it, so it
+        completes however fast documents change.
 
-        Raises StaleRoute if the shard was split, Unavailable if the nodes do not know the same code, UnknownSpace, CodeMissing,
-        StorageDamaged, or what `Total.page` raises.
+        Raises StaleRoute if the shard was split, Unavailable if the nodes disagree on the space's code, UnknownSpace,
+        CodeMissing, StorageDamaged, or any error from `Total.page`.
         """
         space = self._metadata.space(operation.space)
         if operation.code_hash != space.code_hash:
-            raise Unavailable("the nodes do not know the same code of this space yet", retry_after_ms=20)
-        if operation.shard_end != self._cache.interval[1]:  # or documents would be missing, or counted twice
+            raise Unavailable("the latest code of this space has not reached all nodes yet", retry_after_ms=20)
+        if operation.shard_end != self._cache.interval[1]:  # otherwise documents would be missed or counted twice
             raise self._cache.moved_away(f"shard with hashes up to {operation.shard_end - 1:08x}")
         count = self._counts.get(space.name)
         if count is None or count.deployments != space.deployments:
@@ -228,13 +243,14 @@ class Totals:
         return msgspec.json.encode(Part(count.complete, Raw(part), total.left_out if index else 0))
 
     def keep(self, stream: StreamKey, operation: Operation, part: bytes) -> bool:
-        """Keep a question whose sender has this part already, until it is another one. Returns whether that is so. Raises
-        Overloaded.
+        """Register a live query if its sender already has this result, and return whether it was registered.
+
+        Raises Overloaded.
         """
         if not operation.waits or operation.known != mark_of(part):
             return False
         if sum([len(count.standing) for count in self._counts.values()]) >= STANDING_MAX:
-            raise Overloaded(f"{STANDING_MAX} questions wait in this shard", retry_after_ms=1_000)
+            raise Overloaded(f"at most {STANDING_MAX} live queries are allowed per shard", retry_after_ms=1_000)
         count = self._counts[operation.space]
         name, _, index = operation.aggregate.partition(".")
         reach = count.totals[name].reach(index, operation.page, operation.principal) if index else EVERYWHERE
@@ -245,21 +261,21 @@ class Totals:
 
     @property
     def standing(self) -> list[StreamKey]:
-        """The streams that have questions here."""
+        """The streams that have live queries."""
         return [stream for count in self._counts.values() for stream in count.standing.streams]
 
     @property
     def stands(self) -> bool:
-        """Whether there are any."""
+        """Whether there are any live queries."""
         return any(len(count.standing) for count in self._counts.values())
 
     def close_stream(self, stream: StreamKey) -> None:
-        """Nobody takes the answer any more."""
+        """Drop the live queries of a closed stream."""
         for count in self._counts.values():
             count.standing.drop(stream)
 
     def end(self) -> list[Waiting]:
-        """Take all questions that wait. Somebody else has to answer them."""
+        """Remove and return all waiting queries, which another replica must serve."""
         for name in list(self._counts):
             self._drop(name)
         due, self.due = self.due, []
@@ -267,15 +283,16 @@ class Totals:
         return due
 
     def _drop(self, name: str) -> _Count | None:
-        """What was counted of a space does not hold any more. Whoever waits asks again. Returns what there was."""
+        """Discard and return a space's aggregation state, and mark its live queries for reevaluation."""
         count = self._counts.pop(name, None)
         if count is not None:
             self.due += count.standing.take_all()
         return count
 
     def _begin(self, space: Space, follow: str = "") -> _Count:
-        """Count all documents of a space. follow: an aggregate that somebody begins to follow. Raises CodeMissing; then none
-        are counted.
+        """Start a full scan of a space. Raises CodeMissing, in which case no scan starts.
+
+        follow: an aggregate that has just gained a feed consumer.
         """
         before = self._drop(space.name)
         followed = {follow, *(before.followed if before is not None else ())}
@@ -289,10 +306,10 @@ class Totals:
         self._counts[space.name] = count
         return count
 
-    # -- those who follow --------------------------------------------------------------------------------------------
+    # -- feeds -------------------------------------------------------------------------------------------------------
 
     def _next_changes(self, space: Space, count: _Count, changes: Changes, cursor: Cursor) -> bytes:
-        """A page of what has changed behind a cursor: a NextChanges as JSON. Raises StorageDamaged."""
+        """Return a page of the changes after a cursor, as a JSON-encoded `NextChanges`. Raises StorageDamaged."""
         changes.unasked = 0
         recoveries = self._cache.lineage.line
         last = next(iter(count.changed.values()))[0] - 1 if count.changed else changes.newest
@@ -309,31 +326,31 @@ class Totals:
             value = None
             if takes_part:
                 stands = self._stands(space, key)
-                assert stands is not None, "a deleted document keeps its record"
+                assert stands is not None, "a deleted document keeps its checkpoint"
                 value = changes.aggregate.given(count.changed[key][1] if key in count.changed else stands.shown)
                 size += len(stands.state) if isinstance(stands, DocumentCheckpoint) else 0
             found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
             size += len(found[-1])
             cursor = Cursor(recoveries, index, key, cursor.since)
         if not more and cursor.index <= last:
-            cursor = Cursor(recoveries, last + 1, "", cursor.since)  # without a key, tokens stay small
+            cursor = Cursor(recoveries, last + 1, "", cursor.since)  # omitting the key keeps tokens small
         return msgspec.json.encode(NextChanges(self._cache.interval[1], cursor, more, found))
 
     # -- documents that change ---------------------------------------------------------------------------------------
 
     def changed(self, live: LiveDocument) -> None:
-        """Commands changed this document. Called before it is written."""
+        """Record that commands changed this document. It must be called before the document is saved."""
         count = self._counts.get(live.id.space)
         if count is not None and (count.after is None or live.id.key <= count.after):
             self._changes = live.applied_through
             count.changed.setdefault(live.id.key, (self._changes, live.shown))
 
     def replaced(self, document: DocumentId) -> None:
-        """This document has another past than before. Its space is counted again."""
+        """Discard the totals of a space because this document's history was replaced."""
         self._drop(document.space)
 
     def _look_at_changed(self, space: Space, count: _Count) -> None:
-        """Look at some documents that have changed. If this leaves too little, all are counted again."""
+        """Process a batch of changed documents, and start a full rescan if a total has too few values left."""
         clock = self._clock
         began_ms, lacked = clock(), count.lacking
         for key in list(islice(count.changed, CHANGED_AT_ONCE)):
@@ -342,13 +359,13 @@ class Totals:
             was_withheld = count.withheld.get(key, ())
             shown = self._look_at(space, count, key, before, self._stands(space, key))
             withheld = count.withheld.get(key, ())
-            # Those who follow have what older code has read of it, so nothing here says whether that has changed.
+            # Feed consumers hold the value as older code interpreted it, so after an upgrade it may differ undetectably.
             upgraded = was_outdated and key not in count.outdated
             for name, changes in count.followed.items() if upgraded or (shown, withheld) != (before, was_withheld) else ():
                 given = changes.aggregate.given(_unless(withheld, name, shown))
                 if upgraded or given != changes.aggregate.given(_unless(was_withheld, name, before)):
                     changes.place(key, index, takes_part=given is not None)
-        if count.lacking != lacked:  # all answers say so
+        if count.lacking != lacked:  # this is part of every response
             self.due += count.standing.take_all()
         now_ms = clock()
         rest_ms = REST_FACTOR * (now_ms - began_ms) * len(self._watched)
@@ -357,14 +374,14 @@ class Totals:
             self._begin(space)
 
     def _stands(self, space: Space, key: str) -> LiveDocument | DocumentCheckpoint | None:
-        """A document as it is now, in memory or in its record."""
+        """Return a document's current state, from memory or from its checkpoint."""
         found = self._cache.peek_with_stubs(space.name, key) or self._cache.stored(DocumentId(space.name, key))
         return decode_record(found) if isinstance(found, bytes) else found
 
     def _look_at(
         self, space: Space, count: _Count, key: str, before: bytes | None, stands: LiveDocument | DocumentCheckpoint | None
     ) -> bytes | None:
-        """Count a document as it stands now, instead of what it gave before. Returns what it gives."""
+        """Replace a document's previous contribution with its current one, and return the latter."""
         if stands is None or not stands.alive:
             shown = None
         elif isinstance(stands, DocumentCheckpoint) or not stands.first_unsaved:
@@ -390,34 +407,34 @@ class Totals:
         return shown
 
     def _withheld(self, space: Space, count: _Count, code_hash: bytes, shown: bytes) -> tuple[str, ...]:
-        """The aggregates that would tell more about a document than the code that made `shown` declares."""
+        """Return the aggregates that would reveal more about a document than the code that produced `shown` declares."""
         if code_hash == space.code_hash:
             return ()
         if code_hash not in count.declared:
             try:
                 count.declared[code_hash] = self._programs.get(code_hash).aggregates
-            except CodeMissing:  # it is being fetched, so count again later
+            except CodeMissing:  # the code is being fetched, so rescan later
                 count.declared[code_hash], count.more = {}, True
         own, newest = count.declared[code_hash], count.declared[space.code_hash]
         return tuple([name for name, each in newest.items() if name not in own or each.tells_more(own[name], shown)])
 
-    # -- the leader's own work ---------------------------------------------------------------------------------------
+    # -- background work ---------------------------------------------------------------------------------------------
 
     @property
     def busy(self) -> bool:
-        """Whether `count_on` has something to do now."""
+        """Whether `count_on` has work to do now."""
         return self._awaited or bool(self.due) or any(count.busy for count in self._counts.values())
 
     @property
     def deadline_ms(self) -> float:
-        """When it has something to do, if nobody asks before. Infinite for never."""
+        """When `count_on` next has work to do, unless a query arrives first. Infinite if never."""
         return min([count.deadline_ms for count in self._counts.values()], default=math.inf)
 
     def count_on(self, now_ms: float) -> bool:
-        """Count the next documents of one space. Returns whether those who wait for this should ask again.
+        """Count the next batch of documents of one space, and return whether waiting queries should be retried.
 
-        Call it before the turn writes anything: the records then have everything that was saved. Raises CodeMissing or
-        StorageDamaged.
+        Call this before the turn writes anything, so that the checkpoints include everything that was saved. Raises CodeMissing
+        or StorageDamaged.
         """
         for space, count in self._current():
             if not count.busy and count.deadline_ms > now_ms:
@@ -435,7 +452,7 @@ class Totals:
                         changes.place(key, index, takes_part=given is not None)
                 count.after = found[-1][0] if found else None
             if self._counts[space.name].busy:
-                self._counts[space.name] = self._counts.pop(space.name)  # the others are first the next time
+                self._counts[space.name] = self._counts.pop(space.name)  # round-robin between spaces
                 return False
             break
         awaited, self._awaited = self._awaited, False
@@ -443,12 +460,13 @@ class Totals:
 
     @property
     def outdated(self) -> bool:
-        """Whether `housekeep` has something to do, or may have when everything is counted."""
+        """Whether `housekeep` has work to do, or may have once the scan is complete."""
         return any(count.outdated or count.more or count.after is not None for count in self._counts.values())
 
     def housekeep(self) -> None:
-        """Have some documents upgraded that nobody uses, and forget spaces for which nobody asks. Call it at each housekeeping,
-        when `count_on` may be called. Raises CodeMissing or StorageDamaged.
+        """Request upgrades for a batch of idle documents, and drop the state of spaces that are no longer queried.
+
+        Call this in each housekeeping round, under the same condition as `count_on`. Raises CodeMissing or StorageDamaged.
         """
         if not self.stands:
             self._watched.discard(self)
@@ -467,12 +485,12 @@ class Totals:
             self._look_at_changed(space, count)
             for key in list(islice(count.outdated, UPGRADED_AT_ONCE)):
                 self._cache.touch((space.name, key))
-                count.outdated[key] = count.outdated.pop(key)  # the others are first the next time
+                count.outdated[key] = count.outdated.pop(key)  # round-robin between documents
             if count.more and not count.outdated:
                 self._begin(space)
 
     def _current(self) -> list[tuple[Space, _Count]]:
-        """The spaces that are counted, without those that have other code since."""
+        """Return the counted spaces, dropping those whose code has changed since their scan."""
         found = []
         for name, count in list(self._counts.items()):
             space = self._metadata.find_space(name)
@@ -483,7 +501,7 @@ class Totals:
         return found
 
     def _next(self, space: Space, after: str) -> list[tuple[str, bytes]]:
-        """The keys and records of the next documents of a space."""
+        """Return the keys and checkpoints of the next documents of a space."""
         pairs = self._records.scan_all(self._cache.generation, keys.record_name(DocumentId(space.name, after)), SLICE_BYTES)
         named = [(keys.document_of(name), body) for name, body in pairs]
         return [(document.key, body) for document, body in named if document.space == space.name]

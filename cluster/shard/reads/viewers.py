@@ -1,11 +1,12 @@
-"""Who is shown a document: single viewers, and crowds of them.
+"""The recipients of a document's deltas: individual viewers and watch groups.
 
-A crowd are viewers at one node who see the same. The leader sends their node each change once, and the node passes it on to all
-of them (`cluster.core.clients.watch_groups`). So what a change costs the leader depends on the number of nodes, not of viewers.
+A watch group (`crowd` in identifiers) is a set of viewers on one node that have the same view. The leader sends each change to
+that node once, and the node forwards it to every member (`cluster.core.clients.watch_groups`). The leader's cost per change
+therefore scales with the number of nodes, not of viewers.
 
-To the fanout a crowd is a viewer too, with a position and a credit. The node renews that credit when everybody in the crowd has
-got what was sent. The leader does not look at the members. That is right while no gate or policy can say something new about
-them. When one can, all members leave, are served one by one, and gather again.
+The fanout treats a group as one viewer, with its own position and credit. The node renews the credit once all members have
+received what was sent. The leader does not check the members individually, which is safe as long as no gate or policy can
+decide differently about them. When one can, the group is dissolved, and its members are served individually and then regroup.
 """
 
 from __future__ import annotations
@@ -24,8 +25,11 @@ Sight = tuple[Hashable, bytes]
 
 @dataclass(frozen=True, slots=True)
 class WatchGroupLimits:
-    """viewers_min: so many must hold the same view before there are crowds of them. joining_bytes: the credit that a viewer
-    needs to join, because who is slow would soon fall behind. credit_bytes: how much may be on its way to a crowd.
+    """The thresholds for forming watch groups, and their flow-control window.
+
+    viewers_min: the number of viewers that must hold the same view before they are grouped.
+    joining_bytes: the credit that a viewer needs to join, because a slow viewer would soon fall behind.
+    credit_bytes: the maximum amount of data in flight to a group.
     """
 
     viewers_min: int = 64
@@ -38,13 +42,15 @@ USUAL_CROWDS: Final = WatchGroupLimits()
 
 @dataclass(slots=True)
 class Viewer:
-    """One open watch.
+    """The leader's state for one open watch.
 
-    sight, version: what the next view depends on, and the number of its arguments. held, held_version: the same for the view
-    that the viewer has. presence: the revision that the viewer has of what connections show; -1 if it may not see that.
-    rights: the instance's `rights_revision` when the viewer was last sent something; -1 if another instance sent that.
-    takes_crowds: whether its node does. crowd: the one that it is in. Then `epoch` and `index` are not kept up to date, and
-    `credit_bytes` still includes what the crowd was sent.
+    sight, version: the inputs of the viewer's next view, and the version of its arguments.
+    held, held_version: the same for the view that the viewer currently has.
+    presence: the presence revision that the viewer has, or -1 if it may not see presence.
+    rights: the instance's `rights_revision` at the last delta, or -1 if a different instance produced that delta.
+    takes_crowds: whether the viewer's node supports watch groups.
+    crowd: the viewer's watch group, if any. While it is in one, `epoch` and `index` are stale, and `credit_bytes` does not
+    reflect the data sent to the group.
     """
 
     stream: StreamKey
@@ -65,9 +71,13 @@ class Viewer:
 
 @dataclass(slots=True)
 class WatchGroup(Viewer):
-    """Viewers who are served together. `stream` names their node, `watch` is the number of the crowd.
+    """A group of viewers on one node that have the same view and receive each delta as a single message.
 
-    document: the name of what they watch. size: how many they are. sent_bytes: what each of them was charged since it began.
+    stream: identifies their node.
+    watch: the ID of the group.
+    document: the name of the watched document.
+    size: the number of members.
+    sent_bytes: the total credit charged to each member since the group was created.
     """
 
     document: tuple[str, str] = ("", "")
@@ -76,7 +86,7 @@ class WatchGroup(Viewer):
 
 
 class WatchGroups:
-    """The crowds of one shard, by their numbers. None is used twice."""
+    """A registry of one shard's watch groups by ID. IDs are never reused."""
 
     __slots__ = ("_by_number", "_last", "_shard", "limits")
 
@@ -87,7 +97,7 @@ class WatchGroups:
         self._by_number: dict[int, WatchGroup] = NO_ENTRIES
 
     def begin(self, first: Viewer, document: tuple[str, str]) -> WatchGroup:
-        """Make a crowd of those who hold what this viewer holds."""
+        """Create a watch group for the viewers that hold the same view as `first`."""
         if not self._by_number:
             self._by_number = {}
         self._last += 1
@@ -98,11 +108,11 @@ class WatchGroups:
         return crowd
 
     def end(self, crowd: WatchGroup) -> None:
-        """Forget a crowd that everybody has left. Without credit it is skipped by whatever still has it."""
+        """Remove an empty watch group. Zeroing its credit makes any round that still references it skip it."""
         crowd.credit_bytes = 0
         del self._by_number[crowd.watch]
 
     def find(self, stream: StreamKey, number: int) -> WatchGroup | None:
-        """The crowd that a node means."""
+        """Return the watch group with this ID if it belongs to `stream`."""
         crowd = self._by_number.get(number)
         return crowd if crowd is not None and crowd.stream == stream else None

@@ -1,8 +1,10 @@
-"""Watches that wait to be opened: until leadership is confirmed, or their document is created, upgraded or told of them. And
-questions that will wait for another answer (`Operation.stays`).
+"""Tracks the watches that are not yet open, so that they can be cancelled.
 
-A watch that is cancelled stays in its queue, and is dropped when it leaves the queue. So cancelling one takes the same time
-however many wait.
+A watch may wait for leadership confirmation, for its document to be created or upgraded, or for its connect command. Queries
+that may become live queries (`Operation.stays`) are tracked too.
+
+Cancellation is lazy: a cancelled watch stays in its queue and is dropped when it is dequeued. Cancelling therefore takes
+constant time.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ Waiting = tuple[StreamKey, Operation]
 
 
 class WaitingWatches:
-    """The watches in all queues of one shard, without those that are cancelled."""
+    """An index of the watches that wait in any of a shard's queues and have not been cancelled."""
 
     __slots__ = ("_by_stream",)
 
@@ -31,13 +33,13 @@ class WaitingWatches:
         return self._by_stream.keys()
 
     def add(self, stream: StreamKey, operation: Operation) -> None:
-        """A watch begins to wait. If the gateway sent it before, the earlier one is cancelled."""
+        """Register a waiting watch. This cancels any earlier copy that the gateway sent."""
         if not self._by_stream:
             self._by_stream = {}
         self._by_stream.setdefault(stream, {})[operation.id] = operation
 
     def cancel(self, stream: StreamKey, watch: int) -> Operation | None:
-        """Remove a watch. Returns it, if it waited."""
+        """Cancel a watch, and return it if it was waiting."""
         watches = self._by_stream.get(stream)
         if watches is None:
             return None
@@ -47,11 +49,11 @@ class WaitingWatches:
         return operation
 
     def cancel_stream(self, stream: StreamKey) -> list[Operation]:
-        """Remove all watches of a stream. Returns them."""
+        """Cancel and return all watches of a stream."""
         return list(self._by_stream.pop(stream, NO_ENTRIES).values())
 
     def cancel_watches_of(self, node: NodeId) -> list[Waiting]:
-        """Remove the watches of a node's streams, but not their questions. Returns them."""
+        """Cancel and return the watches of a node's streams, but not their queries."""
         streams = [(stream, asked) for stream, asked in self._by_stream.items() if stream[0] == node]
         watches = [(stream, each) for stream, asked in streams for each in asked.values() if each.kind == Kind.WATCH]
         for stream, operation in watches:
@@ -59,7 +61,7 @@ class WaitingWatches:
         return watches
 
     def take(self, reads: list[Waiting]) -> list[Waiting]:
-        """These reads leave a queue. Returns them without the watches that were cancelled."""
+        """Unregister reads that are leaving a queue, and return them without the cancelled watches."""
         taken = []
         for stream, operation in reads:
             if operation.stays:

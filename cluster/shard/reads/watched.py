@@ -1,8 +1,9 @@
-"""One document with viewers: what each viewer may see, what each holds, and what their connections show each other.
+"""The viewer state of one watched document: the view that each viewer may see, the view that it holds, and presence.
 
 Invariants
-- A viewer's class always comes from the document's present instance, never from an earlier one.
-- Everybody in a crowd is admitted by the gate, holds the crowd's view at its position, and may see its next one.
+- A viewer's visibility class always comes from the document's current instance, never from an earlier one.
+- Every member of a watch group is admitted by the gate, holds the group's view at the group's position, and may see the group's
+  next view.
 """
 
 from __future__ import annotations
@@ -20,23 +21,25 @@ from cluster.shard.reads.presence import PresenceValues
 from cluster.shard.reads.viewers import Sight, Viewer, WatchGroup, WatchGroups
 
 UNKNOWN: Hashable = "unknown"
-"""The class of a view from before the viewer resumed. (UNKNOWN, class) is that of a view which another instance has made."""
+"""The class of a view that predates a resumed watch. (UNKNOWN, class) marks a view that a different instance produced."""
 
 
 class WatchedDocument:
-    """One document with viewers.
+    """A watched document, together with its viewers, watch groups and cached views.
 
-    projections: the last views of classes whose patches cannot be derived from changes alone. Each is kept while some viewer
-        holds that view.
-    instance: the instance that the viewers' classes come from. If the document gets another one, because it was created again
-        or upgraded, all classes are computed again. Otherwise a viewer could see what only others may see.
-    before: the instance before the newest upgrade, until viewers are served after it.
-    incomplete_at: the last position at which a read was aborted. Viewers of one class may hold different views up to there, so
-        no patch can begin there.
-    shown: what connections show each other; None if the document's class has no presence.
-    told: whether the document wants, or wanted, to know its connections.
-    unheard: the nodes that fell silent while they had viewers here, before that. They may be back.
-    viewers: those that are served one by one. members: those in crowds. crowds: by node and sight.
+    projections: the latest view of each visibility class whose patches cannot be derived from changes alone. Each is kept while
+    a viewer holds that view.
+    instance: the instance that determined the viewers' classes. All classes are recomputed if the document is recreated or
+    upgraded, because a viewer could otherwise see data that is meant for others.
+    before: the instance before the latest upgrade, kept until the viewers have been served.
+    incomplete_at: the last position at which a read was aborted. Viewers of one class may hold different views up to that
+    position, so no patch can start there.
+    shown: the presence values, or None if the document's class has no presence field.
+    told: whether the document tracks, or has tracked, connections.
+    unheard: nodes with viewers that became unresponsive before the document tracked connections. They may have recovered.
+    viewers: the viewers that are served individually.
+    members: the viewers in watch groups.
+    crowds: the watch groups, by node and view.
     """
 
     __slots__ = (
@@ -81,7 +84,7 @@ class WatchedDocument:
         self.unheard: tuple[NodeId, ...] = ()
 
     def follow(self, live: LiveDocument) -> None:
-        """Take the document as it is in memory now, and let it know its viewers."""
+        """Bind to the document's current in-memory object, and register as its watchers."""
         self.live = live
         live.watchers = self
 
@@ -94,14 +97,12 @@ class WatchedDocument:
         return instance is self.instance and instance.rights_revision == self._served_rights
 
     def begin_round(self) -> None:
-        """Prepare to serve all viewers at the present position."""
+        """Prepare to serve all viewers at the current position."""
         self.classify()
         self._served_rights = self._rights
 
     def classify(self) -> None:
-        """Compute the class of every viewer again, if there is another instance, or if classes change with the state and the
-        document has moved.
-        """
+        """Recompute every viewer's class if the instance has changed, or if classes depend on state that has changed."""
         instance = self.live.instance
         now = (self.live.epoch, self.live.index)
         moved = now != self._classified
@@ -129,9 +130,9 @@ class WatchedDocument:
             self._holders = Counter([viewer.held for viewer in self.viewers.values()])
 
     def _carry_over(self, instance: Instance | None, *, continues: bool) -> None:
-        """Keep what connections show if the new code has the same presence field. Otherwise all viewers get a whole view.
+        """Keep the presence values if the new code has the same presence field. Otherwise all viewers receive a full view.
 
-        continues: False for a document that has replaced the one in which they showed it, and may have other readers.
+        continues: False if the document has replaced the one that the values were set in, and so may have different readers.
         """
         shown = self.shown
         presence = None if instance is None else instance.presence
@@ -143,10 +144,10 @@ class WatchedDocument:
             self.before = None
 
     def in_order(self) -> list[Viewer]:
-        """The viewers and crowds in the order to serve them.
+        """Return the viewers and watch groups in the order in which to serve them.
 
-        Those that change their class come first, because their patch starts from the old class's projection before that
-        advances. Then come crowds, so that others can join them.
+        Viewers whose class changes come first, because their patch must start from the old class's projection before it
+        advances. Groups come next, so that the remaining viewers can join them.
         """
         viewers = [*self.crowds.values(), *self.viewers.values()]
         if any(viewer.held != viewer.sight for viewer in viewers):
@@ -154,7 +155,7 @@ class WatchedDocument:
         return viewers
 
     def shows_others(self, viewer: Viewer) -> bool:
-        """Whether this viewer is still here, and the document or other viewers can notice that."""
+        """Return whether this viewer is still registered, and is visible to the document or to other viewers."""
         return (self.told or self.shown is not None) and self.viewers.get((viewer.stream, viewer.watch)) is viewer
 
     def add(self, viewer: Viewer) -> None:
@@ -163,18 +164,16 @@ class WatchedDocument:
         self._holders[viewer.held] += 1
 
     def remove(self, key: tuple[StreamKey, int]) -> None:
-        """Remove a viewer. Without credit it is skipped by whatever still has it."""
+        """Remove a viewer. Zeroing its credit makes any round that still references it skip it."""
         viewer = self.single(key)
         del self.viewers[key]
         viewer.credit_bytes = 0
         self._release(viewer.held)
 
-    # -- crowds ------------------------------------------------------------------------------------------------------
+    # -- watch groups ------------------------------------------------------------------------------------------------
 
     def join_crowd(self, viewer: Viewer) -> int:
-        """Let a viewer that was just served join those at its node who see the same. Returns the number of their crowd; 0 if it
-        stays alone.
-        """
+        """Add a viewer that was just served to its node's watch group. Returns the group's ID, or 0 if it does not join one."""
         limits = self._numbers.limits
         if not viewer.takes_crowds or viewer.credit_bytes < limits.joining_bytes or self.shown is not None or self.told:
             return 0
@@ -194,7 +193,7 @@ class WatchedDocument:
         return crowd.watch
 
     def leave_crowd(self, viewer: Viewer) -> None:
-        """From now on this viewer is served alone, from where its crowd is."""
+        """Remove a viewer from its watch group. It continues individually from the group's position."""
         crowd = viewer.crowd
         assert crowd is not None, "only called for members"
         key = (viewer.stream, viewer.watch)
@@ -208,37 +207,37 @@ class WatchedDocument:
             self._numbers.end(crowd)
 
     def single(self, key: tuple[StreamKey, int]) -> Viewer:
-        """A viewer, to be served alone: it leaves its crowd."""
+        """Return a viewer, first removing it from its watch group so that it can be served individually."""
         if key in self.members:
             self.leave_crowd(self.members[key])
         return self.viewers[key]
 
     def disperse(self) -> None:
-        """Everybody leaves the crowds."""
+        """Dissolve all watch groups."""
         for viewer in list(self.members.values()):
             self.leave_crowd(viewer)
 
     @property
     def holds_up(self) -> bool:
-        """Whether some crowd lacks a change, because its node has not passed on what it was sent before."""
+        """Whether a watch group is missing a change because its node has not yet forwarded earlier deltas."""
         now = (self.live.epoch, self.live.index)
         return any((crowd.epoch, crowd.index) != now for crowd in self.crowds.values())
 
     @property
     def holds_back(self) -> bool:
-        """Whether some crowd cannot be sent anything now. Its members would miss events that they could take."""
+        """Whether a watch group is out of credit, so that its members would miss events that they have credit for."""
         return any(crowd.credit_bytes <= 0 for crowd in self.crowds.values())
 
-    # -- what viewers hold -------------------------------------------------------------------------------------------
+    # -- held views --------------------------------------------------------------------------------------------------
 
     def moved(self, viewer: Viewer) -> None:
-        """This viewer has what it may see now, and that is another view than before."""
+        """Record that a viewer has switched to the view that it may now see."""
         self._holders[viewer.sight] += 1
         self._release(viewer.held)
         viewer.held = viewer.sight
 
     def _release(self, held: Sight) -> None:
-        """A viewer does not hold this view any more. If it was the last one, drop the projection."""
+        """Decrement the number of viewers that hold a view, and drop its projection when none is left."""
         self._holders[held] -= 1
         if self._holders[held] <= 0:
             del self._holders[held]
@@ -251,7 +250,7 @@ def _shown_in(instance: Instance | None) -> PresenceValues | None:
 
 
 def _still_taken(instance: Instance, arguments: bytes) -> bytes:
-    """The arguments, if the document's present code takes them too; else none."""
+    """Return the arguments if the document's current code still accepts them, or else empty arguments."""
     try:
         return instance.arguments(arguments)
     except InvalidArguments:

@@ -1,16 +1,16 @@
-"""Shard 0: the cluster's decisions, as a built-in document type.
+"""The system shard's state machine: the cluster metadata, implemented as a built-in document type.
 
-The document `system/cluster` holds the shard map, the deployed spaces, the nodes and the isolated commands. It is fed and
-replicated like any other document, but its code is part of this release and trusted. Its state does not hold bundles: they
-travel in the deploy command, or before it in parts, and every replica that applies it stores them by their hash.
+The document `system/cluster` holds the shard map, the deployed spaces, the nodes and the isolated commands. It is replicated
+like any other document, but its code is trusted and ships with the release. Its state does not contain bundles. A bundle
+travels in the deploy command, or in chunks before it, and every replica that applies the command stores the bundle by its hash.
 
-    program        the code of the document: its channels and what each decides
+    program        the document's code: its channels and their handlers
     spaces         deployments and rollbacks
-    parts          code that is too large for one command
-    nodes          nodes that join, move, or leave; placement settings
+    parts          chunked deployment of bundles that are too large for one command
+    nodes          cluster membership and placement settings
     access         keys, authorities, roles and invitations of a secure cluster
-    recoveries     shards that continue without a majority
-    balances       what was paid for spaces
-    settings       what owners have set for their spaces
-    held_alarms    alarms and asks that a restore holds back
+    recoveries     recovery of shards from quorum loss
+    balances       prepaid quotas of spaces
+    settings       per-space settings
+    held_alarms    release of the alarms and asks that are held after a restore
 """

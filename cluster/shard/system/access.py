@@ -1,8 +1,7 @@
-"""Decides about access: registers nodes with their keys, and changes authorities, their issuers, roles, tokens, invitations
-and secrets.
+"""Applies access control requests: node keys, authorities and their issuers, roles, tokens, invitations and secrets.
 
-A gateway checks the role of a caller first. It is checked here again, because a gateway that is cut off may not know that a
-role was taken away.
+The gateway checks the caller's role first. The role is checked again here, because a partitioned gateway may not know that it
+was revoked.
 """
 
 from __future__ import annotations
@@ -51,10 +50,11 @@ from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import Standing
 
 LIMITS_PROTOCOL_VERSION = 3
-"""From this version of the peer protocol on, nodes know delegates, removed authorities, spaces without Python, logins of pages,
-limits of the size of open asks, and `Invite.cluster_ms`."""
+"""The first peer protocol version that supports delegates, removed authorities, WebAssembly-only spaces, browser logins, size
+limits for open asks, and `Invite.cluster_ms`.
+"""
 _NEWER_FIELDS = frozenset(("authority", "client_id", "reach", "cluster_ms"))
-"""Of requests. Replicas of releases before 0.3 refuse a request that has one of them, even if it is empty."""
+"""Request fields that replicas older than 0.3 reject, even if they are empty."""
 AUTHORITIES_MAX = 100
 GRANTS_MAX = 1_000
 INVITATIONS_MAX = 100
@@ -62,17 +62,17 @@ CHANGES_KEPT_MAX = 256
 ISSUER_CHARACTERS_MAX = 500
 CERTIFICATE_CHARACTERS_MAX = 16_384
 KEYS_MAX = 32
-"""Of one issuer. Those who replace their keys often have ten."""
+"""The maximum number of signing keys per issuer. Issuers that rotate keys frequently publish about ten."""
 KEY_BYTES_MAX = 2_048
 ISSUER_SPACES_MAX = 100
 REACHED_MAX = 16
-"""Origins in the policy of a page, which is a header."""
+"""The maximum number of origins in a page's Content Security Policy, which must fit into a header."""
 RESTRICTED_SPACES_MAX = 1_000
 REVOCATIONS_MAX = 10_000
 _ORIGIN = re.compile(r"(https?|wss?)://(\*\.)?[A-Za-z0-9.-]+(:[0-9]{1,5})?")
-"""As the policy of a page names it. `*.` stands for any name before the rest."""
+"""An origin in Content Security Policy syntax. The prefix `*.` matches any subdomain."""
 TOKEN_S_MAX = 366 * 86_400
-"""No token is valid for longer. After that nobody has to know that one was revoked."""
+"""The maximum lifetime of a token. Revocations older than this can be discarded."""
 
 Digest = Annotated[str, Meta(pattern="^([0-9a-f]{64})?$")]
 Reason = Annotated[str, Meta(max_length=1_000)]
@@ -83,10 +83,11 @@ Keys = Annotated[tuple[SigningKey, ...], Meta(min_length=1, max_length=KEYS_MAX)
 
 
 class Join(Registration, forbid_unknown_fields=True, frozen=True):
-    """Register a node, as `nodes.Register` does, with what only releases from 0.2 on know.
+    """A request to register a node. It extends `nodes.Register` with the fields that release 0.2 added.
 
-    key: fingerprint of the node's key. invitation: the digest of the invitation that is used up by this. secrets: the number of
-    those by which the node that answered it has judged it.
+    key: the fingerprint of the node's key.
+    invitation: the digest of the invitation that this request consumes.
+    secrets: the generation of the cluster secrets with which the admitting node authenticated the new one.
     """
 
     key: Digest = ""
@@ -96,14 +97,14 @@ class Join(Registration, forbid_unknown_fields=True, frozen=True):
 
 
 class AddAuthority(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_authority"):
-    """Let the cluster sign tokens for users of this authority."""
+    """A request to add an authority whose tokens the cluster signs itself."""
 
     name: Name
     reason: Reason = ""
 
 
 class AddIssuer(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_issuer"):
-    """Take the tokens of an issuer for users of this authority, or take them in another way. See `Issuer` and `Login`."""
+    """A request to add or update an authority whose tokens an external issuer signs. See `Issuer` and `Login`."""
 
     name: Name
     url: IssuerText
@@ -118,7 +119,7 @@ class AddIssuer(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do",
 
 
 class AddAnonymous(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_anonymous"):
-    """Open the pages of these spaces, and of no others, to all who come without a token. See `Authority`."""
+    """A request to open the pages of exactly these spaces to unauthenticated clients. See `Authority`."""
 
     name: Name
     spaces: Annotated[tuple[str, ...], Meta(max_length=ISSUER_SPACES_MAX)]
@@ -126,14 +127,17 @@ class AddAnonymous(Struct, forbid_unknown_fields=True, frozen=True, tag_field="d
 
 
 class RemoveAuthority(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="remove_authority"):
-    """Let nobody in any more for whom this authority vouches. Their roles go too."""
+    """A request to remove an authority, which locks out its users and revokes their roles."""
 
     name: Name
     reason: Reason = ""
 
 
 class RestrictCode(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="restrict_code"):
-    """Let a space take no new code in Python, or any again. The space need not be there yet."""
+    """A request to restrict a space's new deployments to WebAssembly, or to lift that restriction.
+
+    The space need not exist yet.
+    """
 
     space: str
     wasm_only: bool
@@ -141,7 +145,7 @@ class RestrictCode(Struct, forbid_unknown_fields=True, frozen=True, tag_field="d
 
 
 class ReplaceKeys(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="replace_keys"):
-    """The issuer of an authority has other keys now, as a node has fetched them there."""
+    """A request to replace an issuer's signing keys with those that a node has fetched from the issuer."""
 
     name: Name
     url: IssuerText
@@ -149,7 +153,11 @@ class ReplaceKeys(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do
 
 
 class GrantRole(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="grant"):
-    """Give a role to a principal. space: needed for Role.OWNER, and only for it. authority: likewise for Role.DELEGATE."""
+    """A request to grant a role to a principal.
+
+    space: required for `Role.OWNER`, and empty otherwise.
+    authority: required for `Role.DELEGATE`, and empty otherwise.
+    """
 
     principal: str
     role: Role
@@ -159,7 +167,7 @@ class GrantRole(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do",
 
 
 class RevokeRole(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="revoke"):
-    """Take a role away."""
+    """A request to revoke a principal's role."""
 
     principal: str
     role: Role
@@ -169,17 +177,18 @@ class RevokeRole(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do"
 
 
 class RevokeTokens(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="revoke_tokens"):
-    """Let no token count any more that a principal has now."""
+    """A request to revoke all tokens that have been issued to a principal so far."""
 
     principal: str
     reason: Reason = ""
 
 
 class Invite(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="invite"):
-    """Let one new node join. secret: the digest of the invitation that it must show.
+    """A request to create an invitation, which admits one new node to the cluster.
 
-    expires_ms, cluster_ms: by the cluster's time, which may be far ahead of this document's. Invitations that have ended by
-    `cluster_ms` are forgotten.
+    secret: the digest of the invitation that the node must present.
+    expires_ms, cluster_ms: the expiry and the current time in cluster time, which may be far ahead of this document's time.
+    Invitations that have expired by `cluster_ms` are removed.
     """
 
     secret: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
@@ -188,8 +197,12 @@ class Invite(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", ta
 
 
 class ReplaceSecrets(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="replace_secrets"):
-    """Use the secrets that a node has made. number: the next one. stolen: somebody who does not belong knows the old ones.
-    distrusted: the node from which they were stolen, if there is one. Nobody has the new ones without knowing that.
+    """A request to rotate the cluster secrets to a set that a node has generated.
+
+    number: the generation of the new secrets, which must be the next one.
+    stolen: whether the old secrets are compromised.
+    distrusted: the compromised node, if any. It is part of this request so that no node can have the new secrets without also
+    distrusting that node.
     """
 
     number: Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
@@ -207,7 +220,7 @@ AccessRequest = (
 
 
 def check(request: AccessRequest) -> None:
-    """Check a request before it is logged. Raises InvalidName or InvalidPayload."""
+    """Validate a request before it is logged. Raises InvalidName or InvalidPayload."""
     if isinstance(request, GrantRole | RevokeRole | RevokeTokens):
         who = Principal.parse(request.principal)
         if who.authority in RESERVED_AUTHORITIES:
@@ -237,13 +250,13 @@ def check(request: AccessRequest) -> None:
 
 
 def encode(request: AccessRequest) -> bytes:
-    """A request as it is logged: without newer fields that it does not use."""
+    """Encode a request for the log, omitting unused fields that older releases reject."""
     fields = msgspec.to_builtins(request)
     return msgspec.json.encode({name: value for name, value in fields.items() if value or name not in _NEWER_FIELDS})
 
 
 def check_sender(sender: Principal, access: Access, request: Struct) -> None:
-    """Raise PermissionDenied unless the caller for whom a node sends a request may make it.
+    """Raise PermissionDenied unless the caller on whose behalf a node sent this request is authorized to make it.
 
     sender: see `cluster.access.on_behalf_of`.
     """
@@ -260,10 +273,10 @@ def check_sender(sender: Principal, access: Access, request: Struct) -> None:
 
 
 def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
-    """The decisions after a node registered; the same object if nothing changes.
+    """Return the metadata after a node has registered, or the same object if nothing changes.
 
-    Raises what `cluster.shardmap.nodes.registered` raises, IdentityFenced for another key than the registered one, and
-    InvitationInvalid.
+    Raises IdentityFenced if the key differs from the registered one, InvitationInvalid, or any error from
+    `cluster.shardmap.nodes.registered`.
     """
     newcomer = request.node_at(now_ms)
     after = registry.registered(now.nodes, newcomer)
@@ -292,7 +305,7 @@ def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
 
 
 def _use_up(access: Access, secret: bytes, directory: bytes, now_ms: int) -> Access:
-    """Raises InvitationInvalid."""
+    """Consume an invitation. Raises InvitationInvalid."""
     found = next((each for each in access.invitations if each.secret == secret), None)
     if found is None or not found.admits(directory, now_ms):
         raise InvitationInvalid("this invitation was used, has expired, or was never made; ask for a new one: moot node invite")
@@ -303,13 +316,16 @@ def _use_up(access: Access, secret: bytes, directory: bytes, now_ms: int) -> Acc
 
 
 def check_standing(request: SetStanding, access: Access) -> None:
-    """Raises NodeRemoved for a node that was stolen: it can only leave."""
+    """Raise NodeRemoved if the request would keep a distrusted node in the cluster. Such a node can only leave."""
     if request.standing < Standing.DECOMMISSIONING:
         access.check_trusted(request.node)
 
 
 def distrust(request: ReplaceSecrets, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
-    """The decisions after a node was stolen. Its replicas move to others, and then it is removed. Raises UnknownNode."""
+    """Return the metadata after a node was compromised. Raises UnknownNode.
+
+    The node is decommissioned: its replicas move to other nodes, and it is then removed.
+    """
     node = registry.get(now.nodes, request.distrusted)
     known = now.access.node(node.node) or NodeAccess(node.node)
     others = [each for each in now.access.nodes if each.node != node.node]
@@ -322,7 +338,7 @@ def distrust(request: ReplaceSecrets, now: ClusterMetadata, now_ms: int) -> Clus
 
 
 def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
-    """The decisions after a request; the same object if nothing changes. Raises InvalidRequest, and UnknownNode."""
+    """Return the metadata after a request, or the same object if nothing changes. Raises InvalidRequest or UnknownNode."""
     if isinstance(request, RemoveAuthority):
         return _remove_authority(request, now, by, now_ms)
     if isinstance(request, RestrictCode):
@@ -344,7 +360,7 @@ def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -
 
 
 def _with_login(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
-    """The decisions with what pages need to log in at this issuer; the same object if nothing changes."""
+    """Return the metadata with this issuer's browser login settings, or the same object if nothing changes."""
     wanted = Login(request.name, request.client_id, request.reach) if request.client_id or request.reach else None
     known = next((each for each in now.logins if each.authority == request.name), None)
     if wanted == known:
@@ -360,14 +376,14 @@ def _with_login(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) 
 
 
 def _check_name(request: AddRequest, removed: tuple[Authority, ...]) -> None:
-    """Raises InvalidRequest if another authority had this name: documents still know its users by it."""
+    """Raise InvalidRequest if a removed authority with another issuer had this name. Documents still refer to its users."""
     for known in removed:
         if known.name == request.name and _signer(request) != _signer(known):
             raise _other_issuer(known)
 
 
 def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, now_ms: int) -> ClusterMetadata:
-    """Raises InvalidRequest if there is none of this name."""
+    """Remove an authority and the roles that depend on it. Raises InvalidRequest if it does not exist."""
     access, name = now.access, request.name
     known = access.authority(name)
     if known is None:
@@ -403,7 +419,7 @@ def _restrict_code(request: RestrictCode, now: ClusterMetadata, by: str, now_ms:
 
 
 def decide(request: AccessRequest, before: Access, by: str, now_ms: int) -> Access:
-    """Access after a request; the same object if nothing changes. Raises InvalidRequest."""
+    """Return the access state after a request, or the same object if nothing changes. Raises InvalidRequest."""
     match request:
         case AddAuthority(name=name):
             if (known := before.authority(name)) is not None:
@@ -474,7 +490,10 @@ def _without_tokens(request: RevokeTokens, before: Access, now_s: int) -> Access
 
 
 def _with_issuer(request: AddIssuer, before: Access, by: str, now_ms: int) -> Access:
-    """Raises InvalidRequest: a name never goes to another issuer, and a token is of one authority."""
+    """Add or update an authority with an external issuer.
+
+    Raises InvalidRequest if the name would move to a different issuer, or if a token would match two authorities.
+    """
     issuer = Issuer(request.url, request.audience, request.keys, request.fetched, request.ca, request.spaces)
     known = before.authority(request.name)
     if known is None:
@@ -492,7 +511,11 @@ def _with_issuer(request: AddIssuer, before: Access, by: str, now_ms: int) -> Ac
 
 
 def _with_anonymous(request: AddAnonymous, before: Access, by: str, now_ms: int) -> Access:
-    """Raises InvalidRequest: gates that admit users of an authority must not admit everybody from one day to the next."""
+    """Add or update the anonymous authority.
+
+    Raises InvalidRequest if a different anonymous authority exists, or if the name belongs to an authenticating authority:
+    gates that admit its users must not suddenly admit every client.
+    """
     known = before.authority(request.name)
     if known is None:
         other = next((each.name for each in before.authorities if each.anonymous is not None), "")
@@ -508,24 +531,24 @@ def _with_anonymous(request: AddAnonymous, before: Access, by: str, now_ms: int)
 
 
 def _with_keys(request: ReplaceKeys, before: Access) -> Access:
-    """No change is noted: issuers replace their keys every few days."""
+    """Replace an issuer's keys. This is not recorded in the audit log, because issuers rotate their keys every few days."""
     known = before.authority(request.name)
     if known is None or known.issuer is None or known.issuer.url != request.url or not known.issuer.fetched:
-        return before  # an operator has changed it while a node fetched the keys
+        return before  # an operator changed the issuer while a node was fetching the keys
     if known.issuer.keys == request.keys:
         return before
     return _with_authority(before, replace(known, issuer=replace(known.issuer, keys=request.keys)))
 
 
 def _with_authority(access: Access, one: Authority) -> Access:
-    """Access with another state of an authority, or with a new one at the end."""
+    """Return the access state with an authority replaced, or appended if it is new."""
     if access.authority(one.name) is None:
         return replace(access, authorities=(*access.authorities, one))
     return replace(access, authorities=tuple(one if each.name == one.name else each for each in access.authorities))
 
 
 def _signer(of: AddRequest | Authority) -> str:
-    """Who signs the tokens of an authority."""
+    """Return a description of the party that signs an authority's tokens."""
     if isinstance(of, Authority):
         return of.issuer.url if of.issuer is not None else "nobody" if of.anonymous is not None else "the cluster itself"
     return of.url if isinstance(of, AddIssuer) else "nobody" if isinstance(of, AddAnonymous) else "the cluster itself"
@@ -538,7 +561,7 @@ def _other_issuer(known: Authority) -> InvalidRequest:
 
 
 def noted(access: Access, change: Change) -> Access:
-    """The same access, with one more change to look up."""
+    """Return the access state with a change appended to its audit log."""
     return replace(access, changes=(*access.changes, change)[-CHANGES_KEPT_MAX:])
 
 

@@ -1,4 +1,4 @@
-"""Decides what was paid for spaces. How much of it is used is counted by the accounts: see `cluster.core.clients.balances`."""
+"""Applies payments to the balances of spaces. Usage is tracked separately: see `cluster.core.clients.balances`."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ PAYMENTS_KEPT_MAX = 20
 
 
 class Fund(Struct, forbid_unknown_fields=True, frozen=True):
-    """Add steps to the balance of a space.
+    """A request to add steps to the balance of a space.
 
-    daily: what it has at least each day; None if that stays. limited: whether it may use no more.
+    daily: the minimum to which the balance is topped up each day, or None to leave it unchanged.
+    limited: whether the balance is enforced.
     """
 
     space: str
@@ -27,7 +28,7 @@ class Fund(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 def decide(request: Fund, balances: tuple[Balance, ...], by: str, now_ms: int) -> tuple[Balance, ...]:
-    """All balances after a request, by name. Raises InvalidRequest if a balance would be too large."""
+    """Return all balances after a request, sorted by space. Raises InvalidRequest if a balance would be too large."""
     known = {each.space: each for each in balances}
     before = known.get(request.space, Balance(request.space, 0))
     if before.paid + request.steps > PAID_MAX:

@@ -1,6 +1,6 @@
-"""Decides when alarms ring, and asks are handed out, that a restore from an archive holds back.
+"""Releases the alarms and asks that are held after a restore from an archive.
 
-Until then an operator can look at what was restored, and nobody gets a mail twice.
+The hold lets an operator inspect the restored state before side effects, such as sending an email, are repeated.
 """
 
 from __future__ import annotations
@@ -16,13 +16,19 @@ PER_SECOND_MAX = 1_000_000
 
 
 class Release(Struct, forbid_unknown_fields=True, frozen=True):
-    """Let them ring. per_second: see HeldAlarms."""
+    """A request to release the alarms and asks that are held after a restore.
+
+    per_second: the rate at which missed alarms fire (see `HeldAlarms`).
+    """
 
     per_second: Annotated[int, Meta(ge=1, le=PER_SECOND_MAX)]
 
 
 def decide(request: Release, before: HeldAlarms, now_ms: int) -> HeldAlarms:
-    """What is held back after a request. Another request changes the rate. Raises InvalidRequest if nothing was restored."""
+    """Return the hold state after a request. A repeated request changes only the rate.
+
+    Raises InvalidRequest if the cluster was not restored from an archive.
+    """
     if before == NOTHING_HELD:
         raise InvalidRequest("nothing is held: this cluster was not restored from an archive")
     return HeldAlarms(now_ms if before.unreleased else before.until_ms, request.per_second)

@@ -1,8 +1,7 @@
-"""Decides about nodes: which belong to the cluster, their addresses, and their standing. Also decides the settings of
-placement.
+"""Applies changes to cluster membership (nodes, their addresses and their membership state) and to the placement settings.
 
-Here is only what every replica can check from the decisions alone. The node that receives the request checks the rest: whether
-a shard would have too few replicas, whether a clock is wrong, and what is left on a node.
+This module checks only what every replica can verify from the cluster metadata. The node that receives the request checks the
+rest: whether a shard would have too few replicas, whether a clock is wrong, and what remains on a node.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from cluster.shardmap.map import MapState
 from cluster.shardmap.nodes import DIRECTORY_BYTES, Nodes, PlacementSettings, RegisteredNode, Standing
 
 ANY_EPOCH = -1
-"""Instead of an expected epoch of the members: any epoch."""
+"""An expected membership epoch that matches any epoch."""
 FROZEN_SHARDS_MAX = 1_024
 NUMBER_MAX = (1 << 53) - 1
 
@@ -32,8 +31,9 @@ Directory = Annotated[str, Meta(pattern="^([0-9a-f]{32})?$")]
 
 
 class Registration(Struct, forbid_unknown_fields=True, frozen=True):
-    """What a node says of itself. directory: identity of its data directory, in hexadecimal. It is empty only in the list of
-    nodes that a new cluster begins with.
+    """The identity, addresses and labels that a node reports when it registers.
+
+    directory: the ID of its data directory, in hexadecimal. It is empty only in a new cluster's bootstrap list.
     """
 
     node: str
@@ -46,7 +46,7 @@ class Registration(Struct, forbid_unknown_fields=True, frozen=True):
     zone: Label = ""
 
     def node_at(self, now_ms: int) -> RegisteredNode:
-        """The node as it is stored."""
+        """Return the node in its stored form."""
         return RegisteredNode(
             NodeId(self.node),
             Standing.ACTIVE,
@@ -62,11 +62,14 @@ class Registration(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Register(Registration, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="register"):
-    """A node joins, or reports its present address."""
+    """A request by a node to join the cluster or to update its address."""
 
 
 class SetStanding(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="standing"):
-    """Change the standing of a node. expected: the epoch of the members for which the sender checked this."""
+    """A request to change the membership state (`Standing`) of a node.
+
+    expected: the membership epoch at which the sender validated the change.
+    """
 
     node: str
     standing: Standing
@@ -77,7 +80,10 @@ NodeRequest = Register | SetStanding
 
 
 class Settings(Struct, forbid_unknown_fields=True, frozen=True):
-    """Change the settings that are given. To end the maintenance of a node, name it again with a time in the past."""
+    """A request to update the placement settings. Fields that are None stay unchanged.
+
+    To end a node's maintenance, name the node again with a time in the past.
+    """
 
     frozen: bool | None = None
     frozen_shards: Annotated[tuple[ShardId, ...], Meta(max_length=FROZEN_SHARDS_MAX)] | None = None
@@ -87,14 +93,14 @@ class Settings(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 def check(request: Registration | SetStanding) -> None:
-    """Check a request before it is logged. Raises InvalidName or InvalidPayload."""
+    """Validate a request before it is logged. Raises InvalidName or InvalidPayload."""
     check_node(request.node)
     if isinstance(request, Registration) and len(request.directory) != 2 * DIRECTORY_BYTES:
         raise InvalidPayload("a node that joins says which data directory it has")
 
 
 def first_nodes(listed: tuple[Register, ...], now_ms: int) -> Nodes:
-    """The nodes that a new cluster begins with. Raises InvalidPayload or InvalidName."""
+    """Return the bootstrap nodes of a new cluster. Raises InvalidPayload or InvalidName."""
     names = sorted(each.node for each in listed)
     if len(set(names)) != len(names):
         raise InvalidPayload("first nodes have different names")
@@ -104,8 +110,10 @@ def first_nodes(listed: tuple[Register, ...], now_ms: int) -> Nodes:
 
 
 def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState | None, now_ms: int) -> Nodes:
-    """The nodes after a request; the same object if nothing changes. Raises what `cluster.shardmap.nodes` raises, StaleRegistry
-    if the members changed meanwhile, and NodeHolds if a node that should be removed still has replicas.
+    """Return the nodes after a request, or the same object if nothing changes.
+
+    Raises StaleRegistry if the membership changed concurrently, NodeHolds if a node to be removed still has replicas, or any
+    error from `cluster.shardmap.nodes`.
     """
     if isinstance(request, Register):
         return registry.registered(nodes, request.node_at(now_ms))
@@ -122,7 +130,7 @@ def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState |
 
 
 def settle(request: Settings, before: PlacementSettings, now_ms: int) -> PlacementSettings:
-    """The settings after a request. Raises UnderMaintenance if another node is under maintenance."""
+    """Return the placement settings after a request. Raises UnderMaintenance if another node is under maintenance."""
     if request.maintenance is not None:
         before.check_maintenance(request.maintenance, now_ms)
     given = {name: value for name in request.__struct_fields__ if (value := getattr(request, name)) is not None}

@@ -1,10 +1,10 @@
-"""Code that is too large for one entry of the log: it is logged in parts, and then a short command deploys them.
+"""Chunked deployment: a bundle that is too large for one entry is logged in parts, and a short command then deploys them.
 
-An entry holds up whatever comes behind it: on the leader, on the way to its followers, and while it is applied. So no part
-takes a replica more than some milliseconds.
+A large entry blocks everything after it: on the leader, during replication, and during apply. Parts are therefore small enough
+that each takes a replica only a few milliseconds.
 
-Invariant: every replica that applied the parts has stored them, so when a deployment is decided, a majority has all of its
-code. Until then the decisions name the parts, so a backup that begins in between has them too.
+Invariant: every replica that has applied the parts has stored them, so a majority has all of the code when the deployment is
+applied. Until then the cluster metadata references the parts, so a backup that starts in between includes them.
 """
 
 from __future__ import annotations
@@ -17,22 +17,28 @@ from cluster.shard.system.spaces import ANY, Number, PlanRequest
 
 PART_BYTES_MAX: Final = 512 * 1024
 PARTS_MAX: Final = 64
-"""How many parts may wait for their deployment, the newest ones: enough for some deployments at the same time."""
+"""The number of most recent undeployed parts that are retained, which is enough for several concurrent deployments."""
 PARTS_FORMAT_MIN: Final = 2
-"""Of bundles that may come in parts. Older nodes run no such code, and do not know these commands."""
+"""The oldest bundle format that can be sent in parts. Older nodes support neither this format nor these commands."""
 
 Hash = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
 class Part(Struct, forbid_unknown_fields=True, frozen=True):
-    """Store a part of code for a space. part: base64. The answer has its hash."""
+    """A request to store one chunk of a bundle for a space. The response contains the chunk's hash.
+
+    part: the chunk, in base64.
+    """
 
     space: str
     part: str
 
 
 class DeployParts(Struct, forbid_unknown_fields=True, frozen=True):
-    """Like `spaces.Deploy`, for the code that these parts are. The leader fills in code (its hash), format and version."""
+    """A request to deploy a bundle whose chunks are already stored. It is otherwise like `spaces.Deploy`.
+
+    The leader fills in `code` (the bundle's hash), `format` and `version`.
+    """
 
     space: str
     parts: Annotated[tuple[Hash, ...], Meta(min_length=1, max_length=PARTS_MAX)]

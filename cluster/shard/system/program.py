@@ -1,12 +1,11 @@
-"""The code of the document `system/cluster`. It implements the same runtime protocol as authors' code.
+"""The code of the document `system/cluster`. It implements the same runtime protocol as user code.
 
 Channels: construct(shard_map, nodes, replication_factor), deploy(space, bundle), part(part), deploy_parts(space, parts),
-rollback(space), retry(space),
-isolate(shard, index, offset, reason), place(shard, configured, replicas), split(shard, at), divided(...), node(do, ...),
-placement(...), recover(lost, ...), join(...), access(do, ...), release(per_second),
-fund(space, steps), configure(space, ...) and require(protocol).
+rollback(space), retry(space), isolate(shard, index, offset, reason), place(shard, configured, replicas), split(shard, at),
+divided(...), node(do, ...), placement(...), recover(lost, ...), join(...), access(do, ...), release(per_second), fund(space,
+steps), configure(space, ...) and require(protocol).
 
-Its gate admits only principals of the authority `moot`. Gateways never accept a client as one of them.
+Its gate admits only principals of the authority `moot`. Gateways never authenticate a client as one of those.
 """
 
 from __future__ import annotations
@@ -67,14 +66,14 @@ from cluster.shardmap.split import apply_split, plan_split
 SYSTEM_CODE = b"\0" * 31 + b"\1"
 OPERATOR = Principal("operator", "moot")
 OLD_BUNDLE_BYTES_MAX = 4 * 1024 * 1024
-"""Of code of format 1, about which nodes of 0.1.0 may decide too."""
+"""The size limit for bundles of format 1, whose deployment 0.1.0 nodes may also apply."""
 ISOLATED_MAX = 1_000
 REASON_CHARACTERS_MAX = 1_000
 PLACE_MAX = (1 << 53) - 1
 
 
 class Construct(Struct, forbid_unknown_fields=True):
-    """The first shard map, which every node computed from the same list of nodes, and that list."""
+    """The request that bootstraps a cluster: the initial node list, and the shard map that every node computed from it."""
 
     shard_map: str
     nodes: Annotated[tuple[nodes.Register, ...], Meta(max_length=BOOTSTRAP_NODES_MAX)] = ()
@@ -82,7 +81,7 @@ class Construct(Struct, forbid_unknown_fields=True):
 
 
 class Isolate(Struct, forbid_unknown_fields=True):
-    """Isolate one command that halts or kills nodes, by its place in a shard's log."""
+    """A request to isolate a poison command, which halts or crashes nodes, by its position in a shard's log."""
 
     shard: Annotated[int, Meta(ge=0, le=PLACE_MAX)]
     index: Annotated[int, Meta(ge=0, le=PLACE_MAX)]
@@ -91,13 +90,13 @@ class Isolate(Struct, forbid_unknown_fields=True):
 
 
 class Require(Struct, forbid_unknown_fields=True):
-    """Refuse nodes that speak only older versions of the peer protocol, from now on."""
+    """A request to raise the cluster's minimum peer protocol version. Nodes that do not support it are rejected."""
 
     protocol: Annotated[int, Meta(ge=4, le=4)]
 
 
 class Place(Struct, forbid_unknown_fields=True):
-    """The voters of a shard since entry `configured` of its log, as its leader reports them."""
+    """A leader's report of its shard's voters, in effect since log entry `configured`."""
 
     shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
     configured: Annotated[int, Meta(ge=1, le=PLACE_MAX)]
@@ -105,14 +104,14 @@ class Place(Struct, forbid_unknown_fields=True):
 
 
 class SplitRequest(Struct, forbid_unknown_fields=True):
-    """Plan to split a shard at a key hash. The answer has the id of the new shard."""
+    """A request to plan the split of a shard at a key hash. The response contains the ID of the new shard."""
 
     shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
     at: Annotated[int, Meta(ge=0, lt=HASH_SPACE)]
 
 
 class Divided(Struct, forbid_unknown_fields=True):
-    """A shard was split, as the leader of one of the two reports: see `cluster.shardmap.split.apply_split`."""
+    """A report of a completed shard split, sent by the leader of either half. See `cluster.shardmap.split.apply_split`."""
 
     shard: Annotated[int, Meta(ge=1, le=SHARD_ID_MAX)]
     at: Annotated[int, Meta(ge=1, lt=HASH_SPACE)]
@@ -159,13 +158,16 @@ _CHANNELS: dict[str, Any] = {
 
 
 def bundle_hash(bundle: bytes) -> bytes:
-    """The content address of a bundle: BLAKE2b-256."""
+    """Return the content address of a bundle, its BLAKE2b-256 hash."""
     return blake2b(bundle, digest_size=32).digest()
 
 
 class SystemProgram:
-    """Implements `cluster.documents.runtime.Program`. loader: compiles a bundle before it is logged. bundles: has the parts of
-    those that come in parts. is_recovering: whether this node has barred lost nodes whose recovery is not recorded yet.
+    """The built-in program of the system document. It implements `cluster.documents.runtime.Program`.
+
+    loader: compiles a bundle before it is logged.
+    bundles: the store that holds the parts of chunked bundles.
+    is_recovering: returns whether this node has fenced lost nodes whose recovery is not yet recorded.
     """
 
     def __init__(self, loader: Loader, bundles: Bundles, is_recovering: Callable[[], bool] = lambda: False) -> None:
@@ -173,7 +175,9 @@ class SystemProgram:
         self._loader = loader
         self._bundles = bundles
         self._checked: Program | None = None
-        """The last code that was checked. While somebody holds it, this node need not compile it again, and it soon runs it."""
+        """The most recently validated program. Holding a reference spares this node from recompiling code that it will soon
+        run.
+        """
 
     @property
     def code_hash(self) -> bytes:
@@ -195,19 +199,20 @@ class SystemProgram:
         return False
 
     def public_file(self, payload: bytes) -> bytes:
-        """It has no pages."""
+        """Raise UnknownRoute, because the system document serves no pages."""
         raise UnknownRoute
 
     def lists_to(self, who: Principal) -> bool:
-        """Only operators may."""
+        """Return False, because only operators may list the system space."""
         return False
 
     def schema(self) -> dict[str, Any]:
         return {"channels": sorted(_CHANNELS)}
 
     def check(self, channel: str, payload: bytes) -> bytes:
-        """Check a payload and return it in canonical form. A bundle is compiled here, at the leader, so that code that cannot
-        run is never logged.
+        """Validate a payload and return it in canonical form.
+
+        The leader compiles bundles here, so that code that cannot run is never logged.
         """
         if channel not in _CHANNELS:
             raise UnknownChannel(f"the system document has no channel {channel!r}")
@@ -232,7 +237,7 @@ class SystemProgram:
         elif isinstance(request, nodes.Registration | nodes.SetStanding):
             nodes.check(request)
         elif isinstance(request, SplitRequest) and self._is_recovering():
-            # Only the record of the recovery skips the shard ids that the lost nodes may have given out.
+            # Shard IDs that the lost nodes may have allocated are skipped only once the recovery is recorded.
             raise InvalidSplit("no shard is split during a recovery: let moot shards recover finish, or run it again")
         elif isinstance(request, Place | Divided):
             _check_places(request.replicas)
@@ -244,7 +249,7 @@ class SystemProgram:
         return msgspec.json.encode(request)
 
     def _joined(self, request: DeployParts) -> bytes:
-        """The bundle that these parts are. Raises InvalidBundle."""
+        """Reassemble a bundle from its parts. Raises InvalidBundle."""
         parts = [self._bundles.get(bytes.fromhex(part)) for part in request.parts]
         whole = b"".join(part for part in parts if part is not None)
         if None in parts or format_of(whole) < PARTS_FORMAT_MIN:
@@ -252,13 +257,13 @@ class SystemProgram:
         return whole
 
     def check_sent(self, channel: str, payload: bytes, limits: Limits | None = None) -> bytes:
-        """The same: operators' commands write these payloads."""
+        """Validate a payload exactly as `check` does, because these payloads come from operator commands."""
         return self.check(channel, payload)
 
     def upgrade(
         self, document: DocumentId, state: bytes, before: Program, invocation: Invocation
     ) -> tuple[SystemInstance | None, Outcome]:
-        """Refused: the system's code is part of the release, and is not deployed."""
+        """Deny the upgrade: the system document's code ships with the release and is never deployed."""
         return None, Outcome(Code.DENIED, b"{}")
 
     def new(self, document: DocumentId) -> SystemInstance:
@@ -272,15 +277,15 @@ class SystemProgram:
 
 
 def _map_of(request: Construct) -> MapState:
-    """The first shard map. Raises InvalidPayload if it does not decode, because it would stop every node that applies it."""
+    """Decode the initial shard map. Raises InvalidPayload if it is malformed, because applying it would crash every node."""
     try:
         return ShardMap.decode(base64.b64decode(request.shard_map, validate=True)).state
-    except (ValueError, AssertionError, IndexError) as error:  # ValueError: also msgspec.DecodeError
+    except (ValueError, AssertionError, IndexError) as error:  # ValueError includes msgspec.DecodeError
         raise InvalidPayload(f"that is not a shard map: {error}") from error
 
 
 def _check_places(replicas: tuple[Placement, ...]) -> None:
-    """Raises InvalidName or InvalidPayload."""
+    """Validate a list of replica placements. Raises InvalidName or InvalidPayload."""
     for place in replicas:
         check_node(place.node)
     ids = [place.replica for place in replicas]
@@ -291,7 +296,7 @@ def _check_places(replicas: tuple[Placement, ...]) -> None:
 def _bundle_of(request: Deploy) -> bytes:
     try:
         bundle = base64.b64decode(request.bundle, validate=True)
-    except ValueError as error:  # of binascii, or text that is not ASCII
+    except ValueError as error:  # binascii.Error, or non-ASCII text
         raise InvalidPayload("the bundle is not base64") from error
     most = OLD_BUNDLE_BYTES_MAX if format_of(bundle) < PARTS_FORMAT_MIN else BUNDLE_BYTES_MAX
     if not 1 <= len(bundle) <= most:
@@ -302,7 +307,7 @@ def _bundle_of(request: Deploy) -> bytes:
 def _part_of(request: Part) -> bytes:
     try:
         part = base64.b64decode(request.part, validate=True)
-    except ValueError as error:  # of binascii, or text that is not ASCII
+    except ValueError as error:  # binascii.Error, or non-ASCII text
         raise InvalidPayload("the part is not base64") from error
     if not 1 <= len(part) <= PART_BYTES_MAX:
         raise InvalidPayload(f"a part has 1 to {PART_BYTES_MAX} bytes, not {len(part)}")
@@ -310,9 +315,9 @@ def _part_of(request: Part) -> bytes:
 
 
 class SystemInstance(Instance):
-    """The decisions in memory.
+    """The in-memory instance of the system document, which applies commands to the cluster metadata.
 
-    new_bundles: code that this node has not stored yet, by its hash. Each bundle has its bytes, or the hashes of its parts.
+    new_bundles: the code that this node has yet to store, as pairs of a hash and either the bytes or the hashes of the parts.
     """
 
     def __init__(self, metadata: ClusterMetadata) -> None:
@@ -329,7 +334,7 @@ class SystemInstance(Instance):
             access.check_sender(invocation.sender, self.metadata.access, request)
             answer = self._decide(request, invocation)
         except (ClusterError, msgspec.DecodeError, ValueError) as error:
-            # The answer is replicated, so nodes of all releases must make the same one: these texts never change.
+            # The response is replicated and must be identical in all releases, so these messages must never change.
             body = {"name": type(error).__name__, "message": str(error), "arguments": {}}
             return Outcome(Code.REFUSED, msgspec.json.encode(body))
         writes = self.dump()
@@ -414,7 +419,7 @@ class SystemInstance(Instance):
         before = next((space for space in now.spaces if space.name == request.space), None)
         if before is None and len(now.spaces) >= SPACES_MAX:
             raise ValueError(f"a cluster has at most {SPACES_MAX} spaces")
-        rises = rules < 2  # nodes of 0.1.0 may decide about such code, and have the older rule
+        rises = rules < 2  # 0.1.0 nodes may apply this deployment, and they require the version to increase
         after = spaces.deploy(request, code_hash, before, str(invocation.sender), invocation.now_ms, rises=rises)
         if after is not before:
             self._put(after, version)
@@ -547,7 +552,7 @@ class SystemInstance(Instance):
 
 
 class _Whole:
-    """A projection that always replaces the whole view, because decisions are few and small."""
+    """A projection that always replaces the whole view, because the cluster metadata is small and rarely changes."""
 
     def __init__(self, instance: SystemInstance, who: Principal) -> None:
         self._instance = instance

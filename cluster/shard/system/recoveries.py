@@ -1,7 +1,7 @@
-"""Records that shards are recovered without a majority: removes the lost nodes for ever, and puts the new places into the map.
+"""Records a recovery from quorum loss: permanently removes the lost nodes and writes the new placements to the shard map.
 
-This is decided before the shards continue, so every recovery is on record. Only the system shard itself must be recovered
-first, because it decides. The operator decides whether a node is lost.
+The record is committed before the shards resume, so every recovery is recorded. The exception is the system shard, which must
+be recovered first because it commits the record. The operator decides whether a node is lost.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Rec
 
 REASON_CHARACTERS_MAX = 1_000
 VERSIONS_SKIPPED = 1_000_000
-"""More versions than a lost majority of the system shard can have decided without the survivor knowing. So every node takes the
-next version of the recovered shard as newer."""
+"""An upper bound on the versions that a lost majority of the system shard can have committed without the survivor. Skipping
+this many makes every node accept the recovered shard's next version as newer.
+"""
 
 Number = Annotated[int, Meta(ge=0, le=(1 << 53) - 1)]
 
 
 class Row(Struct, forbid_unknown_fields=True, frozen=True):
-    """One shard: see RecoveredShard."""
+    """The surviving replica from which one shard is recovered: the request form of `RecoveredShard`."""
 
     shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
     source: str
@@ -38,7 +39,7 @@ class Row(Struct, forbid_unknown_fields=True, frozen=True):
     commit_index: Number
 
     def kept(self) -> RecoveredShard:
-        """The shard as it is stored."""
+        """Return the row in its stored form."""
         return RecoveredShard(
             ShardId(self.shard),
             NodeId(self.source),
@@ -49,7 +50,10 @@ class Row(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Recover(Struct, forbid_unknown_fields=True, frozen=True):
-    """See Recovery. next_shard, version: see `RecoveryPlan`. They are sent only while all surviving nodes know them."""
+    """A request to record a recovery from quorum loss. See `Recovery` for its fields.
+
+    next_shard, version: see `RecoveryPlan`. They are sent only if all surviving nodes support them.
+    """
 
     by: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
     reason: Annotated[str, Meta(min_length=1, max_length=REASON_CHARACTERS_MAX)]
@@ -61,7 +65,7 @@ class Recover(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 def check(request: Recover) -> None:
-    """Check a request before it is logged. Raises InvalidName or InvalidPayload."""
+    """Validate a request before it is logged. Raises InvalidName or InvalidPayload."""
     for node in (*request.lost, *[row.source for row in request.shards]):
         check_node(node)
     if set(request.lost).intersection(row.source for row in request.shards):
@@ -69,7 +73,7 @@ def check(request: Recover) -> None:
 
 
 def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
-    """The decisions after a recovery. Raises what `cluster.shardmap.nodes.without` raises."""
+    """Return the metadata after a recovery. Propagates errors from `cluster.shardmap.nodes.without`."""
     lost = tuple([NodeId(node) for node in sorted(set(request.lost))])
     rows = tuple([row.kept() for row in request.shards])
     skipped = VERSIONS_SKIPPED if any(row.shard == SYSTEM_SHARD for row in rows) else 1
@@ -89,7 +93,7 @@ def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetada
 
 
 def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:
-    """Decisions that every survivor takes for newer than its copy, which may be from a history that is lost now."""
+    """Advance the metadata's versions past the copy of every survivor, which may stem from a history that is now lost."""
     shard_map, behind = now.shard_map, max(0, request.version - 1 - now.version)
     return replace(
         now,
@@ -102,7 +106,7 @@ def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:
 
 
 def _moved(before: MapState, rows: tuple[RecoveredShard, ...], skipped: int) -> MapState:
-    """The map with the survivors as the only replicas, whatever the lost majorities had reported."""
+    """Return the shard map with each survivor as its shard's only replica, regardless of what the lost majorities reported."""
     found = {row.shard: row for row in rows if row.replica}
     shards = []
     for shard in before.shards:
@@ -116,6 +120,6 @@ def _moved(before: MapState, rows: tuple[RecoveredShard, ...], skipped: int) -> 
 
 
 def _still_there(isolated: tuple[Isolated, ...], rows: tuple[RecoveredShard, ...]) -> tuple[Isolated, ...]:
-    """The isolated commands without those after the end of a survivor's log. There will be other entries at these indexes."""
+    """Drop the isolated commands that lie beyond the end of a survivor's log, because new entries will reuse those indexes."""
     ends = {row.shard: row.last_index for row in rows}
     return tuple([item for item in isolated if item.index <= ends.get(ShardId(item.shard), item.index)])

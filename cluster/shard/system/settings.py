@@ -1,4 +1,4 @@
-"""Decides about the settings of spaces. What they mean, and which values are legal, is in `cluster.shard.model.settings`."""
+"""Applies changes to the settings of spaces. `cluster.shard.model.settings` defines their meaning and valid values."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ CHANGES_KEPT_MAX = 20
 NUMBER_MAX = (1 << 53) - 1
 
 Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
-"""Wider than what is legal, because nodes of another release may have other bounds. The node that is asked has checked it."""
+"""Wider than the valid range, because other releases may have other bounds. The receiving node has validated the value."""
 Origin = Annotated[str, Meta(max_length=300)]
 
 
 class Configure(Struct, forbid_unknown_fields=True, frozen=True):
-    """Change the settings that are given. None: back to what is usual."""
+    """A request to update the settings of a space. Unset fields stay unchanged, and None restores the default."""
 
     space: str
     steps_max: Number | UnsetType | None = UNSET
@@ -27,19 +27,19 @@ class Configure(Struct, forbid_unknown_fields=True, frozen=True):
     asks_bytes_max: Number | UnsetType | None = UNSET
     file_bytes_max: Number | UnsetType | None = UNSET
     files_bytes_max: Number | UnsetType | None = UNSET
-    """These three are sent only while all nodes know them."""
+    """The three fields above are sent only if all nodes support them."""
     history_days: Number | UnsetType | None = UNSET
     http_origins: Annotated[tuple[Origin, ...], Meta(max_length=1000)] | UnsetType | None = UNSET
     reason: Annotated[str, Meta(max_length=1_000)] = ""
 
 
 def needs_newer_nodes(request: Configure) -> bool:
-    """Whether releases before 0.3 do not know what is changed."""
+    """Return whether the request changes a setting that releases before 0.3 do not support."""
     return any(getattr(request, name) is not UNSET for name in NEWER)
 
 
 def decide(request: Configure, known: tuple[SpaceSettings, ...], by: str, now_ms: int) -> tuple[SpaceSettings, ...]:
-    """All settings after a request, by space; the same object if nothing changes."""
+    """Return the settings of all spaces after a request, sorted by space, or the same object if nothing changes."""
     by_space = {each.space: each for each in known}
     before = by_space.get(request.space, SpaceSettings(request.space))
     given = {name: getattr(request, name) for name in SETTINGS}

@@ -1,7 +1,7 @@
-"""Decides about deployments, rollbacks, and retries of failed upgrades.
+"""Applies deployments, rollbacks, and retries of failed upgrades.
 
-The node that receives a deployment compares the new code with the old one. Here is only what every replica can check from the
-decisions alone: the version does not fall, and nobody else deployed in between.
+The node that receives a deployment checks the new code against the old. This module checks only what every replica can verify
+from the cluster metadata: that the version does not decrease, and that no other deployment intervened.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
 SPACES_MAX = 10_000
 ANY = -1
-"""Instead of an expected number of deployments: any number."""
+"""An expected deployment count that matches any count."""
 
 Key = Annotated[str, Meta(min_length=1, max_length=KEY_BYTES_MAX)]
 Number = Annotated[int, Meta(ge=ANY, le=(1 << 53) - 1)]
 
 
 class PlanRequest(Struct, forbid_unknown_fields=True, frozen=True):
-    """See Plan."""
+    """A rollout plan that selects the documents that receive new code: the request form of `Plan`."""
 
     keys: Annotated[tuple[Key, ...], Meta(max_length=PLAN_KEYS_MAX)] = ()
     prefix: Annotated[str, Meta(max_length=KEY_BYTES_MAX)] = ""
@@ -35,13 +35,16 @@ class PlanRequest(Struct, forbid_unknown_fields=True, frozen=True):
 
     @property
     def plan(self) -> Plan:
-        """The plan as it is stored."""
+        """The plan in its stored form."""
         return Plan(self.keys, self.prefix, self.percent)
 
 
 class Deploy(Struct, forbid_unknown_fields=True, frozen=True):
-    """Deploy code to a space. bundle: base64. version: as the code declares it; the leader fills it in. expected: the space's
-    number of deployments when the code was compared with the old one.
+    """A request to deploy code to a space.
+
+    bundle: the bundle, in base64.
+    version: the version that the code declares. The leader fills it in.
+    expected: the space's deployment count when the new code was checked against the old.
     """
 
     space: str
@@ -52,7 +55,10 @@ class Deploy(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Rollback(Struct, forbid_unknown_fields=True, frozen=True):
-    """Return to the code before the newest. returns: whether documents that have the newest code get the earlier one too."""
+    """A request to roll a space back to its previous code.
+
+    returns: whether documents that already run the latest code are downgraded too.
+    """
 
     space: str
     returns: bool = False
@@ -60,7 +66,7 @@ class Rollback(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Retry(Struct, forbid_unknown_fields=True, frozen=True):
-    """Try failed upgrades of documents again."""
+    """A request to retry the failed document upgrades in a space."""
 
     space: str
 
@@ -68,9 +74,9 @@ class Retry(Struct, forbid_unknown_fields=True, frozen=True):
 def deploy(
     request: Deploy | DeployParts, code_hash: bytes, before: Space | None, by: str, now_ms: int, *, rises: bool
 ) -> Space:
-    """The space after a deployment; the same object if nothing changes. Raises InvalidBundle or InvalidRequest.
+    """Return the space after a deployment, or the same object if nothing changes. Raises InvalidBundle or InvalidRequest.
 
-    rises: whether the version has to rise, as that of code of format 1.
+    rises: whether the version must strictly increase, as it must for bundles of format 1.
     """
     deployment = Deployment(code_hash, request.version, by, now_ms, request.plan.plan)
     _check_expected(request.expected, before)
@@ -86,8 +92,10 @@ def deploy(
 
 
 def version_stands(space: Space, version: int, other: str = "", *, file: str = "") -> InvalidBundle:
-    """The error for a version that does not rise. other: what to do if this is no new version of what the space has. file:
-    where the author has written the document.
+    """Return the error for a deployment whose version is too low.
+
+    other: additional advice for the case that the code is not a new version of the space's document type.
+    file: the source file that defines the document.
     """
     wanted = spelt_for(file, f"version={space.version_max + 1}")
     return InvalidBundle(
@@ -99,7 +107,7 @@ def version_stands(space: Space, version: int, other: str = "", *, file: str = "
 
 
 def roll_back(request: Rollback, before: Space, by: str, now_ms: int) -> Space:
-    """The space after a rollback. Raises InvalidRequest if there is no earlier code."""
+    """Return the space after a rollback. Raises InvalidRequest if there is no earlier code."""
     _check_expected(request.expected, before)
     try:
         return before.rolled_back(by, now_ms, returns=request.returns)
