@@ -1,16 +1,15 @@
-"""Runs the history of a document again, without a cluster. The state is a function of the commands, so all earlier states
-exist.
+"""Offline replay of a document's history. State is a function of the commands, so every earlier state can be reconstructed.
 
-    file.py           reads and writes a history as a file
-    verify.py         runs a history again, and compares every outcome, every answer, and the chain
-    timeline.py       the document at any position: the view of each principal, changes between positions, causes of a value
-    cursor.py         goes back and forth in a history
-    regained.py       what an upgrade dropped, as a patch of the present state
-    shadow.py         runs a history with new code, and compares it with the old code
-    audit.py          checks that a viewer could not have learnt a secret: changes it, and compares the viewer's views
-    what_if.py        the history as it would be if one command had said something else
-    other_values.py   another value of the same type, to put in the place of a secret
-    seen.py           a history that has only what one principal saw at its end
+    file.py           the file format of an exported history
+    verify.py         replays a history and verifies every outcome, every response and the hash chain
+    timeline.py       time travel: views at any position, diffs between positions, and the commands that changed a value
+    cursor.py         seeks forward and backward in a history
+    regained.py       recovers the values that an upgrade dropped, as a patch to the current state
+    shadow.py         replays a history with new code and compares it with the old code
+    audit.py          checks that a secret did not leak to a viewer, by changing the secret and comparing the views
+    what_if.py        replays a history in which one command has a different payload
+    other_values.py   generates a different value of the same type, to substitute for a secret
+    seen.py           a redacted export that contains only one principal's final view
 
-Invariant: nothing here changes anything but memory.
+Invariant: this package has no side effects outside memory.
 """

@@ -1,10 +1,10 @@
-"""`moot doc audit`: checks that a viewer could not have learnt a secret.
+"""`moot doc audit`: a noninterference check, which verifies that a viewer could not have learned a secret.
 
-It changes the content of one command, runs the history again (see what_if.py), and compares what the viewer got at every
-position, byte by byte: its view, the events, and the answers to its commands. Data that stays the same cannot depend on the
-secret. Views and exports can read private fields; there the author shows data on purpose, so an audit lists them.
+The audit changes the payload of one command, replays the history (see what_if.py), and compares, byte for byte, everything that
+the viewer received at each position: its view, the events, and the responses to its commands. Data that stays the same cannot
+depend on the secret. Views and exports can read private fields and disclose data deliberately, so the audit lists them.
 
-The check covers only the given change. It says nothing about other secrets, or about information in the timing.
+The check covers only the given change. It does not cover other secrets or timing side channels.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ from cluster.replay.verify import Replay
 from cluster.replay.what_if import WhatIf
 
 BY_HAND: Final = ("repair", "thaw", "fork", "erase")
-"""Kinds of commands with which operators make or change a document without its code."""
+"""The command kinds with which operators create or change a document without running its code."""
 SAYING: Final = ("create", "send", "answer")
-"""Kinds of commands that have content of their sender."""
+"""The command kinds that carry a payload from their sender."""
 ANSWER: Final = "/-answer"
-"""The path, among differences, of the answer to a command of the viewer."""
+"""The pseudo-path under which a diff reports the response to one of the viewer's commands."""
 EVENTS: Final = "/-events"
-"""The path of the events that the viewer was sent."""
+"""The pseudo-path under which a diff reports the events that the viewer received."""
 OUTSIDE: Final = b""
 """The view of a principal that the gate does not admit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """An operator's change in a history."""
+    """A manual change that an operator made to a document, as recorded in its history."""
 
     position: Position
     sender: str
@@ -55,14 +55,15 @@ class Repair:
 
 @dataclass(slots=True)
 class Audit:
-    """The result of an audit.
+    """The result of auditing whether one command's payload leaked to a viewer.
 
-    viewed: how many positions were compared. differing: at how many the viewer saw something else.
-    first, seen: the first of them, and the differences there. Answers and events have the paths ANSWER and EVENTS.
-    views: views and HTTP pages that can read private fields.
-    repairs: changes by operators, which no policy restricts.
-    unmatched: how many commands ran in one of both histories only, such as alarms. Whoever watches the document sees from its
-    positions that something happened.
+    viewed: the number of positions compared.
+    differing: the number of positions at which the viewer received different data.
+    first, seen: the first such position, and its diff. Responses and events use the paths `ANSWER` and `EVENTS`.
+    views: the views and HTTP pages that can read private fields.
+    repairs: the changes by operators, which no policy restricts.
+    unmatched: the number of commands, such as alarms, that ran in only one of the two histories. A viewer can infer from the
+    positions that such a command ran.
     """
 
     who: str
@@ -79,15 +80,16 @@ class Audit:
 
     @property
     def hidden(self) -> bool:
-        """Whether the viewer received exactly the same."""
+        """Whether the viewer received identical data in both histories."""
         return not self.differing
 
 
 def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | None, epoch: int = 0) -> Audit:
-    """Change the content of the command at an index, and compare what `who` saw before and after.
+    """Change the payload of the command at an index, and compare what `who` receives with and without the change.
 
-    payload: the new content, a JSON object. Without it every value of the old content is replaced.
-    Raises InvalidRequest if there is no such command or its content cannot be changed, and what `timeline.steps` raises.
+    payload: the new payload, as a JSON object. If it is None, every value of the old payload is replaced.
+
+    Raises InvalidRequest if the command does not exist or its payload cannot be changed, or any error from `timeline.steps`.
     """
     wanted = epoch or max((row["position"]["epoch"] for row in exported["commands"]), default=0)
     changed_at = Position(wanted, index)
@@ -96,13 +98,13 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
         raise InvalidRequest(f"{exported['document']} has no command {wanted}.{index} in this history")
     row = exported["commands"][place]
     if row["kind"] in BY_HAND:
-        raise InvalidRequest(f"command {wanted}.{index} is an operator's repair: name a command that somebody sent")
+        raise InvalidRequest(f"command {wanted}.{index} is an operator's repair: choose a command that a client sent")
     if row["kind"] not in SAYING:
         raise InvalidRequest(
-            f"command {wanted}.{index} is of kind {row['kind']} and says nothing: name the one that held the secret"
+            f"command {wanted}.{index} is of kind {row['kind']} and has no client payload: choose the command with the secret"
         )
     program = Replay(exported).program(row["code_hash"])
-    assert isinstance(program, DocumentProgram), "exports are of authors' documents"
+    assert isinstance(program, DocumentProgram), "only user documents are exported"
     if row["kind"] == "answer":
         canonical = _other_answer(exported, place, payload, program.settings)
     elif payload is not None:
@@ -112,7 +114,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
     else:
         canonical = program.check(row["channel"], _other_payload(row["payload"], program.channel(row["channel"]))).decode()
     if canonical == row["payload"]:
-        raise InvalidRequest(f"command {wanted}.{index} holds nothing that could be changed: {row['payload']}")
+        raise InvalidRequest(f"command {wanted}.{index} has no payload values that can be changed: {row['payload']}")
     found = Audit(str(who), changed_at, row["payload"], canonical)
     found.repairs = repairs(exported)
     found.views = [view.name for view in program.declaration.views]
@@ -125,12 +127,12 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
 
 
 def repairs(exported: dict[str, Any]) -> list[Repair]:
-    """All changes by operators in a history."""
+    """Return all changes that operators made in a history."""
     return [Repair(position_of(row), row["sender"], reason_of(row)) for row in exported["commands"] if row["kind"] in BY_HAND]
 
 
 def reason_of(row: dict[str, Any]) -> str:
-    """The reason of an operator's change."""
+    """Return the reason recorded for an operator's change."""
     order = msgspec.json.decode(row["payload"])
     if row["kind"] == "fork":
         return "{source} at {position[0]}.{position[1]}".format_map(order)
@@ -146,7 +148,7 @@ def _compare(exported: dict[str, Any], changed: dict[str, Any], who: Principal, 
         outcome = other.step(row)
         found.viewed += 1
         before, heard = _view(one.instance, who), _heard(one.instance, one.outcome, who)
-        own = row["sender"] == str(who) and one.position != found.changed  # whoever sent the secret knows it
+        own = row["sender"] == str(who) and one.position != found.changed  # the sender already knows the secret
         answered = own and (one.outcome.code, one.outcome.answer) != (outcome.code, outcome.answer)
         views, now_heard = [_view(other.live.instance, who)], _heard(other.live.instance, outcome, who)
         for each, rung in other.catch_up(one.instance, row, until_ms):
@@ -172,7 +174,7 @@ def _view(instance: Instance | None, who: Principal) -> bytes:
 
 
 def _heard(instance: Instance | None, outcome: Outcome, who: Principal) -> list[dict[str, Any]]:
-    """The events of a command that a viewer was sent, if it watched."""
+    """Return the events of a command that a viewer would have received while watching."""
     if instance is None or not outcome.emitted or not instance.admits(who):
         return []
     events = [event for event in outcome.emitted if event.admits is None or event.admits(who)]
@@ -184,14 +186,14 @@ def _decoded(view: bytes) -> Any:
 
 
 def _other_payload(payload: str, channel: Channel) -> bytes:
-    """Other content of the same shape and types."""
+    """Return a different payload with the same shape and types."""
     types = {parameter.name: parameter.type for parameter in channel.parameters}
     given: dict[str, Any] = msgspec.json.decode(payload)
     return msgspec.json.encode({name: another(value, types[name]) for name, value in given.items()})
 
 
 def _other_answer(exported: dict[str, Any], place: int, payload: str | None, settings: Settings) -> str:
-    """Another answer to a question of the document, or the given one: `{"ask": ..., "value": ...}`."""
+    """Return a different answer to an ask, as `{"ask": ..., "value": ...}`. It is taken from `payload` if that is given."""
     before = next(itertools.islice(states(exported), place - ("record" not in exported), None))[1]
     given = canonical_json.decode(exported["commands"][place]["payload"].encode())
     kind = None if before is None or before.pending is None else before.pending.answer_type(given["ask"])
@@ -204,7 +206,7 @@ def _other_answer(exported: dict[str, Any], place: int, payload: str | None, set
 
 
 def _other_request(payload: str) -> bytes:
-    """An HTTP request with another query and body, and the same path."""
+    """Return an HTTP request with the same path but a different query and body."""
     request = decoded(payload.encode())
     if request.media_type == FORM_MEDIA_TYPE:
         try:

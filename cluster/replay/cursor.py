@@ -1,7 +1,7 @@
-"""Goes back and forth in a history.
+"""Random access to the states in a history.
 
-A document cannot run backwards. So the cursor keeps its record now and then, and goes back to the last one before the wanted
-place: that costs a bounded number of commands, however long the history is.
+Commands cannot be undone, so the cursor takes periodic checkpoints. To seek backward, it restores the last checkpoint before
+the target and replays from there. This costs a bounded number of commands, however long the history is.
 """
 
 from __future__ import annotations
@@ -14,30 +14,33 @@ from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
 RECORD_EVERY: Final = 250
-"""Commands between two records."""
+"""The number of commands between two checkpoints."""
 
 
 class Cursor:
-    """The document after some of its commands. Commands may be added to the history at any time.
+    """A seekable position in a document's history, with the document's state at that position.
 
-    done: how many commands have run.
+    Commands may be appended to the history at any time.
+
+    done: the number of commands that have run.
     """
 
     def __init__(self, exported: dict[str, Any]) -> None:
         self._commands: list[dict[str, Any]] = exported["commands"]
         self._replay = Replay(exported)
         self._records: list[tuple[bytes, Program | None]] = []
-        """Of the document after 0, 250, 500 ... commands, as far as it has come."""
+        """The checkpoints after 0, 250, 500, ... commands, as far as the cursor has advanced."""
         self.done = 0
 
     @property
     def instance(self) -> DocumentInstance | None:
-        """The document; None if it does not exist here."""
+        """The document at the cursor, or None if it does not exist at this position."""
         return instance_in(self._replay.live)
 
     def go_to(self, place: int) -> None:
-        """Let so many commands have run. Raises InvalidRequest if the history does not begin at the document's creation, or
-        cannot be read.
+        """Seek to the state after `place` commands.
+
+        Raises InvalidRequest if the history is unreadable or does not start at the document's creation.
         """
         assert 0 <= place <= len(self._commands)
         with reading():

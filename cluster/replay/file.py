@@ -1,8 +1,8 @@
-"""The history of a document as a file. `moot doc log --export` writes it.
+"""The file format of an exported document history, which `moot doc log --export` writes.
 
-The file is JSON. It has everything that determines the state: the address of the document, the code of each version that ran,
-and every command with its time, seed, code and answer. If nodes have deleted the oldest commands, it has the document's
-`record` from before the others. A file of what one principal saw has no commands, but `seen` (seen.py).
+The file is JSON and contains everything that determines the state: the document's address, the code of each version that ran,
+and every command with its time, seed, result code and response. If the nodes have deleted the oldest commands, `record` holds
+the document's checkpoint from before the remaining ones. A redacted export has `seen` instead of commands (seen.py).
 """
 
 from __future__ import annotations
@@ -26,20 +26,26 @@ FORMAT: Final = 1
 KINDS: Final = {kind.public_name: kind for kind in CommandKind}
 
 CODE_BRINGING: Final = (1, 7, 11, 12)
-"""Kinds of commands that set the code of a document, as numbered in admin.proto: create, upgrade, thaw, fork."""
+"""The command kinds that set a document's code, as numbered in admin.proto: create, upgrade, thaw, fork."""
 
 
 class _Place(msgspec.Struct):
+    """The schema of a document position in an exported history."""
+
     epoch: int
     index: int
 
 
 class _Timed(msgspec.Struct):
+    """The schema of an object with a timestamp in an exported history."""
+
     time_ms: Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799_999)]
-    """Before the year 10000: Python has no later times."""
+    """Python cannot represent times after the year 9999."""
 
 
 class _Row(_Timed):
+    """The schema of one command in an exported history."""
+
     position: _Place
     kind: str
     sender: str
@@ -52,7 +58,7 @@ class _Row(_Timed):
 
 
 class _History(msgspec.Struct):
-    """What is read of a file before its commands run."""
+    """The schema that an exported history must satisfy before its commands are replayed."""
 
     document: str
     commands: list[_Row]
@@ -62,8 +68,10 @@ class _History(msgspec.Struct):
 def export_of(
     document: DocumentId, commands: list[Any], bundles: dict[bytes, bytes], inspected: Any, *, whole: bool, record: bytes
 ) -> dict[str, Any]:
-    """The content of the file, from answers of AdminService. whole: the commands begin with the first one of the document.
-    record: the document before the commands; empty if they create it.
+    """Build the contents of the file from AdminService responses.
+
+    whole: whether the commands start with the document's first one.
+    record: the checkpoint from before the commands, or empty if they create the document.
     """
     position = Position(inspected.position.epoch, inspected.position.index)
     rows = [command_row(command) for command in commands]
@@ -80,7 +88,7 @@ def exported(
     *,
     whole: bool,
 ) -> dict[str, Any]:
-    """The content of the file. rows: the commands in order. bundles: bundle by its hash in hexadecimal."""
+    """Build the contents of the file from the commands in order (`rows`) and the bundles keyed by hexadecimal hash."""
     return {
         "format": FORMAT,
         "document": str(document),
@@ -93,7 +101,7 @@ def exported(
 
 
 def stored_rows(epoch: int, first: int, row: HistoryRow) -> list[dict[str, Any]]:
-    """The commands of one stored row of history. first: the index of the first of them."""
+    """Convert one stored history row to exported commands. `first` is the index of its first command."""
     return [
         {
             "position": {"epoch": epoch, "index": first + place},
@@ -113,7 +121,7 @@ def stored_rows(epoch: int, first: int, row: HistoryRow) -> list[dict[str, Any]]
 
 
 def command_row(command: Any) -> dict[str, Any]:
-    """One command of a history as JSON values."""
+    """Convert one command of a history to JSON values."""
     limits = [command.steps_max, command.state_bytes_max, command.asks_bytes_max]
     return {
         "position": {"epoch": command.position.epoch, "index": command.position.index},
@@ -131,28 +139,28 @@ def command_row(command: Any) -> dict[str, Any]:
 
 
 def position_of(row: dict[str, Any]) -> Position:
-    """The position of a command."""
+    """Return the position of an exported command."""
     return Position(row["position"]["epoch"], row["position"]["index"])
 
 
 def limits_of(row: dict[str, Any]) -> Limits | None:
-    """Those of its space, under which a command ran."""
+    """Return the space limits under which a command ran."""
     return msgspec.convert(row["limits"], Limits) if "limits" in row else None
 
 
 def abort_of_row(row: dict[str, Any]) -> Abort | None:
-    """The cause of a command's abort; None if it was not aborted."""
+    """Return the cause of a command's abort, or None if it was not aborted."""
     return abort_in(Code.BUDGET, row["answer"].encode()) if row["code"] == Code.BUDGET.name else None
 
 
 def read_export(path: Path) -> dict[str, Any]:
-    """Read a file of `export_of`. Raises InvalidRequest if it is not one, OSError if it cannot be read."""
+    """Read an exported history. Raises InvalidRequest if the file is malformed, or OSError if it cannot be read."""
     try:
         exported = json.loads(text_of(path.read_bytes()))
         if not isinstance(exported, dict):
-            raise ValueError("it is no JSON object")
+            raise ValueError("it is not a JSON object")
         if exported["format"] != FORMAT:
-            raise InvalidRequest(f"{path} has format {exported['format']!r}, this release reads {FORMAT}")
+            raise InvalidRequest(f"{path} has format {exported['format']!r}, but this release reads format {FORMAT}")
         for name in ("document", "position", "chain", "whole", "bundles", "commands"):
             exported[name]
         msgspec.convert(exported, _History)

@@ -1,6 +1,6 @@
-"""Another value of the same type, for audits: other letters and digits, the next member of an Enum, the next day.
+"""Generates a different value of the same type for audits: rotated letters and digits, the next enum member, the next day.
 
-Invariant: whatever a handler takes, it also takes the other value, unless its own code refuses it.
+Invariant: a handler that accepts the original value also accepts the substitute, unless its own code refuses it.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _HEXADECIMAL: Final = str.maketrans("0123456789abcdef", "123456789abcdef0")
 
 
 def another(value: Any, kind: StateType | None = None) -> Any:
-    """Decoded JSON with other words and numbers. kind: its type; None for JSON of another program."""
+    """Return decoded JSON with every value changed. `kind` is its type, or None for untyped JSON from another program."""
     if value is None:
         return None
     if isinstance(kind, OptionalType):
@@ -54,7 +54,7 @@ def another(value: Any, kind: StateType | None = None) -> Any:
     if isinstance(value, dict):
         if value.keys() == FILE_MEMBERS and (data := _bytes_of(value["data"])) is not None:
             return {**value, "data": base64.b64encode(data.translate(FLIPPED)).decode("ascii")}
-        if isinstance(kind, BlobType) and "hash" in value:  # it was uploaded, and no handler reads its bytes
+        if isinstance(kind, BlobType) and "hash" in value:  # an uploaded file, whose bytes no handler reads
             return {**value, "hash": value["hash"].translate(_HEXADECIMAL)}
         if isinstance(kind, DictType):
             return {_other_key(name, kind.key): another(each, kind.value) for name, each in value.items()}
@@ -72,7 +72,7 @@ def another(value: Any, kind: StateType | None = None) -> Any:
         return kind.to_json(made(kind.from_json(value)))
     if isinstance(value, str):
         return _other_text(value)
-    return value + 1 if value + 1 != value else value / 2  # one more is nothing for a large float
+    return value + 1 if value + 1 != value else value / 2  # adding one does not change a large float
 
 
 def _member(kind: StateType | None, name: str) -> StateType | None:
@@ -85,15 +85,16 @@ def _other_key(name: str, kind: KeyType) -> str:
 
 
 def _other_text(text: str) -> str:
-    """As many bytes, with other letters and digits. Spaces and punctuation give a text its form, so they stay, unless there is
-    nothing else.
+    """Return a string of the same byte length with different letters and digits.
+
+    Spaces and punctuation carry the string's structure, so they are kept unless the string contains nothing else.
     """
     turned = "".join([each if each.isascii() else chr(ord(each) ^ 2) for each in text.translate(_TURNED)])
     return turned if turned != text else text.translate(_OTHER_SIGNS)
 
 
 def _bytes_of(text: object) -> bytes | None:
-    """The decoded bytes; None if the text is not base64."""
+    """Decode base64, or return None if the value is not valid base64."""
     try:
         return base64.b64decode(text, validate=True) if isinstance(text, str) else None
     except ValueError:
@@ -114,7 +115,7 @@ def _next(number: int) -> int:
 
 
 def _digits(number: Decimal) -> Decimal:
-    """As many digits, each one higher."""
+    """Return a number with each digit incremented modulo 10."""
     sign, digits, exponent = number.as_tuple()
     assert isinstance(exponent, int), "state holds finite numbers"
     return Decimal((sign, tuple((digit + 1) % 10 for digit in digits), exponent))

@@ -1,9 +1,9 @@
-"""Brings values back that an upgrade of a document dropped, from its history.
+"""Recovers the values that a document upgrade dropped, using the document's history.
 
-The state before that upgrade is taken over by the present code, as if the code between them had never been deployed. So renamed
-fields, rows and other types are followed by the rules of any upgrade. What of it goes into the document is a patch.
+The state before that upgrade is migrated directly to the current code, as if the code in between had never been deployed.
+Renamed fields, rows and changed types therefore follow the usual upgrade rules. The result is a patch to the current state.
 
-Invariant: only dropped fields are written, and only where the document still has what the upgrade left there.
+Invariant: only dropped fields are written, and only where the document still has the value that the upgrade left.
 """
 
 from __future__ import annotations
@@ -28,8 +28,11 @@ REASON: Final = "values that the upgrade at {} dropped: {}"
 
 
 class Regained(NamedTuple):
-    """patch: of the present state. reason: for the history. left_out: lists that have changed since, so that nobody knows which
-    element was which.
+    """A patch that restores the values that an upgrade dropped from a document.
+
+    patch: the patch to the current state.
+    reason: the reason to record in the history.
+    left_out: the paths of lists that were skipped because they have changed since, so their elements cannot be matched.
     """
 
     patch: Patch
@@ -38,7 +41,10 @@ class Regained(NamedTuple):
 
 
 class _Dropped(NamedTuple):
-    """An upgrade that dropped fields which the present code has. place: of its command in the history."""
+    """An upgrade that dropped fields that exist again in the current code.
+
+    place: the offset of the upgrade command in the history.
+    """
 
     place: int
     before: DocumentProgram
@@ -47,18 +53,20 @@ class _Dropped(NamedTuple):
 
 
 def regained(exported: dict[str, Any], present: Program, state: bytes, programs: dict[str, Program]) -> Regained:
-    """What to write into a document that has the code `present` and this state.
+    """Return the patch that restores dropped values in a document with the code `present` and the given state.
 
-    programs: code that was loaded for other documents, by hash. Raises InvalidRequest if the history cannot tell.
+    programs: a cache of loaded code by hash, shared with other documents.
+
+    Raises InvalidRequest if the history is insufficient.
     """
-    assert isinstance(present, DocumentProgram), "histories are of authors' documents"
+    assert isinstance(present, DocumentProgram), "only user documents are replayed"
     replay = Replay(exported, programs)
     replay.begin()
     found = _newest_drop(exported, replay, present)
     if found is None:
         if exported["whole"]:
             return Regained([])
-        raise InvalidRequest("its history no longer has an upgrade that dropped one of its fields")
+        raise InvalidRequest("the document's retained history contains no upgrade that dropped one of its fields")
     rows = exported["commands"]
     at = "{epoch}.{index}".format(**rows[found.place]["position"])
     reason = REASON.format(at, ", ".join(sorted(found.fields)))
@@ -76,7 +84,7 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
 
 
 def _is_done(row: dict[str, Any], reason: str) -> bool:
-    """Whether this command brought the last of the values back. Somebody may have cleared them since, on purpose."""
+    """Return whether this command finished restoring the values, which may have been cleared deliberately since."""
     if row["kind"] != "repair" or row["code"] != Code.OK.name:
         return False
     order = order_of(row["payload"].encode())
@@ -93,8 +101,8 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
             continue
         if row["kind"] == "upgrade" and code:
             before, after = replay.program(code), replay.program(row["code_hash"])
-            assert isinstance(before, DocumentProgram), "histories are of authors' documents"
-            assert isinstance(after, DocumentProgram), "histories are of authors' documents"
+            assert isinstance(before, DocumentProgram), "only user documents are replayed"
+            assert isinstance(after, DocumentProgram), "only user documents are replayed"
             ended = lost(before.declaration, after.declaration).keys()
             fields = frozenset(ended - carried(before.declaration, present.declaration).dropped.keys())
             found = _Dropped(place, before, after, fields) if fields else found
@@ -103,20 +111,20 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
 
 
 def _taken_over(replay: Replay, before: DocumentProgram, present: DocumentProgram) -> dict[str, Any]:
-    """The document as the present code would have it. Raises InvalidRequest."""
+    """Return the replayed document's state after migrating it to the current code. Raises InvalidRequest."""
     instance = replay.live.instance
-    assert instance is not None, "a document is upgraded while it lives"
+    assert instance is not None, "only an existing document is upgraded"
     if before.code_hash == present.code_hash:
         return present.load(replay.live.id, instance.dump()).state()
     invocation = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 0, NO_SEED, replay.live.index + 1)
     upgraded, outcome = present.upgrade(replay.live.id, instance.dump(), before, invocation)
     if upgraded is None:
-        raise InvalidRequest(f"the present code does not take its old state: {outcome.error}")
+        raise InvalidRequest(f"cannot migrate the document's old state to the current code: {outcome.error}")
     return upgraded.state()
 
 
 States = tuple[Any, Any, Any]
-"""A value as it would be without the loss, as the upgrade left it, and as it is."""
+"""Three versions of a value: as it would be without the loss, as the upgrade left it, and as it is now."""
 
 
 def _changes(found: _Dropped, present: DocumentProgram, states: States, left_out: list[str]) -> Iterator[dict[str, Any]]:
@@ -134,7 +142,7 @@ def _changes(found: _Dropped, present: DocumentProgram, states: States, left_out
 
 
 def _renamed(present: DocumentProgram, members: set[str]) -> set[str]:
-    """What fields of records with these names are called now."""
+    """Return the current names of the `Record` fields that were renamed from these names."""
     records = [record_type_of(each) for each in present.classes.values() if issubclass(each, Record) and each is not Record]
     return {name for record in records for name, options in record.options.items() if options.was in members}
 
@@ -146,7 +154,7 @@ def _replaced(path: list[str], values: States) -> Iterator[dict[str, Any]]:
 
 
 def _inside(path: list[str], values: States, members: set[str], left_out: list[str]) -> Iterator[dict[str, Any]]:
-    """Changes of the `members` of records below a value."""
+    """Yield the patch operations that restore the fields `members` in records nested inside a value."""
     wanted, left, now = values
     if same(wanted, left):
         return

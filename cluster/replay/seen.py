@@ -1,10 +1,10 @@
-"""A history as one principal saw it. Such a file can be given to people who may not see the whole document.
+"""Redacted exports, which contain only what one principal saw and can be shared with people who may not see the whole document.
 
-The file has the code of the document and, instead of commands, the view of the principal at one position. A document can be
-made from it: visible fields have the values of the view, all others their defaults. Commands of other principals, hidden rows,
-seeds, alarms and asks are not in the file in any form.
+The file contains the document's code and, instead of commands, the principal's view at one position. A document can be rebuilt
+from it: visible fields take their values from the view, and all others take their defaults. The file contains no trace of other
+principals' commands, hidden rows, seeds, alarms or asks.
 
-Invariant: the file is a function of the code, the position and the view, so it has no secret that the view does not show.
+Invariant: the file is a function of the code, the position and the view, so it reveals nothing that the view does not.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ REASON = "it was seen"
 def seen_past(
     exported: dict[str, Any], code_hash: bytes, position: dict[str, int], time_ms: int, who: Principal, view: dict[str, Any]
 ) -> dict[str, Any]:
-    """The content of the file: a history without commands. view: from `timeline.shown`."""
+    """Build the contents of a redacted export: a history without commands. `view` comes from `timeline.shown`."""
     name = code_hash.hex()
     return {
         "format": exported["format"],
@@ -43,8 +43,8 @@ def seen_past(
 
 
 def instance_of(document: DocumentId, program: Program, seen: dict[str, Any], index: int) -> tuple[Instance, list[str]]:
-    """The document that a view shows, and the paths of values that cannot be restored because only a part was shown."""
-    assert isinstance(program, DocumentProgram), "exports are of authors' documents"
+    """Rebuild a document from a view. Also returns the paths of partially visible values, which cannot be restored."""
+    assert isinstance(program, DocumentProgram), "only user documents are exported"
     instance = program.new(document)
     left_out = []
     who = Principal.parse(seen["as"])

@@ -1,14 +1,14 @@
-"""Shadow replay: compares how old and new code handle the real history of a document. It changes nothing.
+"""Shadow replay: compares how old and new code handle a document's real history, without side effects.
 
-The history runs twice, side by side: with the code that it ran with, and with the new code from the creation on. At the end the
-document is upgraded as a deployment would do it, and its state and views before and after the upgrade are compared.
+The history runs twice, side by side: with the code that originally ran it, and with the new code from the creation onward.
+Finally, the document is upgraded as in a deployment, and its state and views before and after the upgrade are compared.
 
-Where the new code refuses a command, or ends it otherwise, that is one difference. Before the next command the new side gets
-the upgraded state of the old side, so that no data seems to be lost.
+A command that the new code refuses, or that has a different outcome, counts as one difference. Before the next command, the new
+side is resynchronized from the upgraded state of the old side, so that the difference does not show up as data loss.
 
-A document may have been upgraded before. What its present code does otherwise than the code of that time is left out.
+If the document was upgraded earlier, differences between its current code and the code that originally ran are ignored.
 
-Invariant: both sides get the same commands, so every difference comes from the code.
+Invariant: both sides receive the same commands, so every difference is caused by the code.
 """
 
 from __future__ import annotations
@@ -47,14 +47,17 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 DIFFERENCES_MAX = 100
-"""How many differences of each document are kept; all are counted. After an early one every later command may differ."""
+"""The number of differences retained per document, although all are counted. One early difference can make every later command
+differ.
+"""
 VIEWERS_MAX = 50
 STEPS_RATIO = 2.0
 STEPS_MORE = 1_000
-"""Report a channel if its most expensive command takes this many times the steps, and this many steps more."""
+"""A channel is reported if the steps of its most expensive command grow by more than both `STEPS_RATIO` and this amount."""
 JOINS_MAX = 100
-"""How often the new side of a document goes on from the old side, which costs an upgrade. Later differences may have earlier
-causes."""
+"""The maximum number of resynchronizations per document, each of which costs an upgrade. Beyond it, differences may be knock-on
+effects of earlier ones.
+"""
 _BRINGS_STATE = kinds_with(Trait.BRINGS_STATE)
 _BEGINS = kinds_with(Trait.CREATES) | _BRINGS_STATE
 _CHECKED = (CommandKind.CREATE, CommandKind.SEND)
@@ -64,8 +67,12 @@ UPGRADER = Principal("upgrade", "moot")
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """One command of a history. kind: as in an exported file. code: its outcome. limits: of its space.
-    aborted: whether the log has aborted it, so that it never ran.
+    """One command from a document's history, as input to a shadow replay.
+
+    kind: the command kind, named as in an exported file.
+    code: the name of its result code.
+    limits: the space limits under which it ran.
+    aborted: whether the log aborted it, so that it never ran.
     """
 
     kind: str
@@ -83,16 +90,18 @@ class Past:
 
     @property
     def number(self) -> CommandKind:
-        """Its kind as it is logged."""
+        """The command kind, as encoded in the log."""
         return CommandKind[self.kind.upper()]
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One difference. what: of the upgrade: upgrade (it fails), state, view, or aggregate (what the document gives to one). Of
-    commands under the new code: outcome, answer, message (it would be refused), effect (what they make of the state), or steps.
+    """One difference between the behavior of old and new code on a document's history.
 
-    why: the author's lines that failed, if the new code did.
+    what: the category. The final upgrade can differ in `upgrade` (it fails), `state`, `view` or `aggregate` (the document's
+    contribution). Replayed commands can differ in `outcome`, `answer`, `message` (it would be rejected), `effect` (on the
+    state) or `steps`.
+    why: the traceback through the author's code, if the new code failed.
     """
 
     document: str
@@ -105,16 +114,18 @@ class Difference:
 
     @property
     def alike(self) -> tuple[str, str, str]:
-        """Equal for differences that may have one cause: a channel that ends the same way, a member of all views."""
+        """A key shared by differences that may have the same cause, such as one channel's outcome or one member of all views."""
         return self.what, self.where.partition(" for ")[0], self.after if self.what == "outcome" else ""
 
 
 @dataclass(slots=True)
 class Shadowed:
-    """The result for one document.
+    """The result of a shadow replay of one document.
 
-    known: differences that are no news. counts: how many there are, by `Difference.what`. differences: the most telling ones.
-    steps: channel -> steps of its most expensive command, with old and new code.
+    known: differences to ignore, because the deployed code already has them.
+    counts: the number of differences by `Difference.what`.
+    differences: the most informative differences.
+    steps: for each channel, the steps of its most expensive command under the old and the new code.
     """
 
     document: str
@@ -125,7 +136,7 @@ class Shadowed:
     steps: dict[str, tuple[int, int]] = field(default_factory=dict)
 
     def note(self, position: str, what: str, where: str, before: str, after: str, why: str = "") -> None:
-        """Store a difference, if the two texts differ and that is news."""
+        """Record a difference, unless the two values are equal or the difference is already known."""
         if before == after:
             return
         found = Difference(self.document, position, what, where, before, after, why)
@@ -135,9 +146,9 @@ class Shadowed:
 
 
 def shadow(document: DocumentId, history: list[Past], programs: Mapping[bytes, Program], after: Program) -> Shadowed:
-    """Compare a whole history. programs: the old code by its hash. after: the new code.
+    """Shadow-replay a whole history. `programs` is the old code by hash, and `after` is the new code.
 
-    Raises InvalidRequest if the history does not begin at the document's creation, or if code is missing.
+    Raises InvalidRequest if the history does not start at the document's creation, or if code is missing.
     """
     begins = [place for place, past in enumerate(history) if past.number in _BEGINS and past.code == Code.OK.name]
     if not begins:
@@ -153,8 +164,9 @@ def shadow(document: DocumentId, history: list[Past], programs: Mapping[bytes, P
 
 
 def telling(differences: Iterable[Difference], most: int) -> list[Difference]:
-    """So many of the differences, failures of the new code first. None is left out because another kind has too many: the first
-    of each kind comes before the second of any.
+    """Select up to `most` differences, listing failures of the new code first.
+
+    The selection is round-robin across kinds of differences, so that a frequent kind cannot displace a rare one.
     """
     ordered = sorted(differences, key=lambda each: not each.why)
     earlier: Counter[tuple[str, str, str]] = Counter()
@@ -181,6 +193,8 @@ def _compare(
 
 
 class _Run:
+    """A shadow replay in progress, which runs one document under the old and the new code side by side."""
+
     def __init__(
         self, document: DocumentId, programs: Mapping[bytes, Program], after: Program, known: frozenset[Difference]
     ) -> None:
@@ -191,7 +205,7 @@ class _Run:
         self._after = after
         self._new = LiveDocument(document)
         self._apart = False
-        """Whether a command has changed one side only."""
+        """Whether the two sides have diverged because a command changed only one of them."""
         self._joins = 0
         self._viewers: dict[Principal, None] = {}
         self._last: Past | None = None
@@ -203,7 +217,7 @@ class _Run:
         last, self._last = self._last, past
         kind, old_instance = past.number, None if self._deleted else self._old.instance
         if past.aborted or past.code == Code.POISONED.name or (kind is CommandKind.CREATE and self._old.instance is not None):
-            return  # it did not run, or the document existed already
+            return  # it did not run, or the document already existed
         if kind is CommandKind.HEAL or concerns_memory(old_instance, kind, past.channel, past.payload, past.sender):
             return
         if kind is CommandKind.UPGRADE:
@@ -236,14 +250,14 @@ class _Run:
     def _program(self, code_hash: bytes) -> Program:
         program = self._programs.get(code_hash)
         if program is None:
-            raise InvalidRequest(f"the code {code_hash.hex()[:12]} that a command ran is not at hand")
+            raise InvalidRequest(f"the code {code_hash.hex()[:12]} that a command ran is not available")
         return program
 
     def _run_old(self, past: Past) -> Outcome:
         return _run(self._old, past, past.payload, past.code_hash, self._program)
 
     def _taken(self, past: Past, at: str, where: str) -> bytes | None:
-        """The payload as the new code takes it; None if it would refuse it, whatever the state."""
+        """Return the payload as the new code would accept it, or None if the new code rejects it regardless of state."""
         try:
             return self._after.check(past.channel, past.payload) if past.number in _CHECKED else past.payload
         except ClusterError as error:
@@ -252,7 +266,7 @@ class _Run:
             return None
 
     def _join(self, last: Past) -> None:
-        """Let the new side go on from the state of the old side."""
+        """Resynchronize the new side from the state of the old side."""
         if self._joins < JOINS_MAX:
             self._joins += 1
             self._upgrade_new(last)  # `finish` reports a failure
@@ -263,7 +277,7 @@ class _Run:
         self._new.instance, _ = self._upgraded(last)
 
     def _run_new(self, past: Past, payload: bytes, at: str) -> Outcome | None:
-        """Run a command with the new code; None if the new code would not let it into the log."""
+        """Run a command with the new code. Returns None if the new code would not have logged it."""
         new, unexpected = self._new.instance, KINDS[past.number].unexpected
         if new is None and past.number is not CommandKind.CREATE:
             return None
@@ -318,55 +332,55 @@ class _Run:
 
 
 def _name_of(past: Past) -> str:
-    """The message that a command brought, or else its kind."""
+    """Return the channel of the message that a command carried, or else the command's kind."""
     if past.number is CommandKind.DELIVER:
         return decode_delivery(past.payload).channel or past.kind
     return _CALLED.get(past.channel, past.channel) if past.number is CommandKind.SEND else past.kind
 
 
 _CALLED = {HTTP_CHANNEL: "an HTTP request", ADDED_CHANNEL: "an addition"}
-"""Channels that no author has named."""
+"""Display names for built-in channels."""
 
 
 def _run(live: LiveDocument, past: Past, payload: bytes, code_hash: bytes, program: Callable[[bytes], Program]) -> Outcome:
-    """One command, as apply runs it on a document with this code."""
+    """Run one command on a document with the given code, as apply would."""
     live.epoch, live.index = past.epoch - (past.number in _BEGINS), past.index - 1
     command = LogCommand(past.number, *live.id, past.channel, payload, str(past.sender), b"", 0, 0, code_hash)
     return run_again(live, Run(command, past.sender, payload, past.now_ms, program, past.seed, past.limits))
 
 
 def _members(instance: Instance, who: Principal) -> dict[str, bytes]:
-    """The members of a view by name; none if the gate does not admit the viewer."""
+    """Return the members of a view by name, or nothing if the gate does not admit the viewer."""
     if not instance.admits(who):
         return {}
     return _encoded(msgspec.json.decode(instance.view(who)).items())
 
 
 def _shown(instance: Instance) -> dict[str, bytes]:
-    """What a document gives to aggregates, by the names of its exports."""
-    assert instance.exports is not None, "histories are of authors' documents"
+    """Return a document's contributions to aggregates, by export name."""
+    assert instance.exports is not None, "only user documents are replayed"
     return _encoded(msgspec.json.decode(instance.exports.shown() or b"{}").items())
 
 
 def _fields(instance: Instance) -> dict[str, bytes]:
-    """All fields of the state by name, with private fields, and what Moot keeps beside them."""
-    assert isinstance(instance, DocumentInstance), "histories are of authors' documents"
+    """Return all state fields by name, including private fields and Moot's internal fields."""
+    assert isinstance(instance, DocumentInstance), "only user documents are replayed"
     return _encoded((_KEPT.get(name, name), value) for name, value in instance.state().items())
 
 
 _KEPT = {
     ALARMS_FIELD: "pending alarms",
-    ANSWERS_FIELD: "answers that flows hold",
-    ASKS_FIELD: "open questions",
+    ANSWERS_FIELD: "answers held by flows",
+    ASKS_FIELD: "open asks",
     BLOBS_FIELD: "files",
     CONNECTIONS_FIELD: "connections",
-    FLOWS_FIELD: "flows that wait",
-    WAITS_FIELD: "what flows wait for",
+    FLOWS_FIELD: "suspended flows",
+    WAITS_FIELD: "wait conditions of flows",
     LINKS_FIELD: "links",
-    OUTBOX_FIELD: "messages on their way",
-    WOKEN_FIELD: "links that wake it",
+    OUTBOX_FIELD: "pending outgoing messages",
+    WOKEN_FIELD: "links with handlers",
 }
-"""Hidden fields, for people."""
+"""Display names for internal fields."""
 
 
 def _encoded(members: Iterable[tuple[str, object]]) -> dict[str, bytes]:

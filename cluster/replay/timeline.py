@@ -1,6 +1,6 @@
-"""Earlier states of a document, made by running its history up to a position.
+"""Time travel: reconstructs earlier states of a document by replaying its history up to a position.
 
-Invariant: for the same code and the same viewer, a position shows the same view as when it was the newest position.
+Invariant: for the same code and viewer, a position yields the same view as it did when it was the latest position.
 """
 
 from __future__ import annotations
@@ -26,12 +26,15 @@ from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
 ABSENT: Final = object()
-"""Stands for a missing value."""
+"""A sentinel for a missing value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One command that ran, and the document after it; None if the document does not exist then."""
+    """One replayed command, with its outcome and the resulting document.
+
+    instance: None if the document does not exist after the command.
+    """
 
     position: Position
     row: dict[str, Any]
@@ -41,7 +44,10 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """One command that changed a value. before, after: in JSON form, or ABSENT."""
+    """A command that changed a value in a document's state.
+
+    before, after: the old and new value in JSON form, or `ABSENT`.
+    """
 
     position: Position
     row: dict[str, Any]
@@ -50,15 +56,15 @@ class Cause:
 
 
 def steps(exported: dict[str, Any]) -> Iterator[Step]:
-    """Run a history, command by command. All steps share one instance, so use it before you take the next step.
+    """Replay a history one command at a time. All steps share one instance, so use it before advancing the iterator.
 
-    Raises InvalidRequest if the document before the first command is not known, or the history cannot be read.
+    Raises InvalidRequest if the history is unreadable or the state before its first command is unknown.
     """
     yield from _run(_begun(exported), exported)
 
 
 def states(exported: dict[str, Any]) -> Iterator[tuple[Position, DocumentInstance | None]]:
-    """The document before the first command, if it existed, and after each one. Like `steps` otherwise."""
+    """Yield the document before the first command, if it existed, and after each command. Otherwise like `steps`."""
     replay = _begun(exported)
     if "record" in exported:
         yield replay.live.position, instance_in(replay.live)
@@ -67,8 +73,9 @@ def states(exported: dict[str, Any]) -> Iterator[tuple[Position, DocumentInstanc
 
 
 def _states_until(exported: dict[str, Any], epoch: int, index: int) -> Iterator[tuple[Position, DocumentInstance | None]]:
-    """The states up to an index of an epoch, 0 for its end. Later commands must not run: a recovery of the shard begins a new
-    epoch with the same instance.
+    """Yield the states up to an index of an epoch, where index 0 means the end of the epoch.
+
+    Later commands must not run, because a shard recovery starts a new epoch on the same instance.
     """
     return states(cut(exported, Position(epoch, index or sys.maxsize)))
 
@@ -94,9 +101,9 @@ def _existing(exported: dict[str, Any], position: Position, instance: DocumentIn
 
 
 def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, DocumentInstance]:
-    """The document at an index of an epoch. Epoch 0 is the last epoch, index 0 its end.
+    """Return the document at an index of an epoch. Epoch 0 means the last epoch, and index 0 means the epoch's end.
 
-    Raises UnknownDocument if there is no such position or the document did not exist there, and what `steps` raises.
+    Raises UnknownDocument if the position does not exist or the document did not exist there, or any error from `steps`.
     """
     wanted = epoch or _last_epoch(exported)
     if "seen" in exported:
@@ -120,28 +127,28 @@ def _last_epoch(exported: dict[str, Any]) -> int:
 
 
 def _seen_at(exported: dict[str, Any], index: int, epoch: int) -> tuple[Position, DocumentInstance]:
-    """The document of a file of what one principal saw. Such a file has only one position."""
+    """Return the document in a redacted export, which has only one position."""
     live = end(exported)
     if (index and index != live.index) or (epoch and epoch != live.epoch):
-        raise UnknownDocument(f"the file holds what was seen of {exported['document']} at {live.position}, and nothing else")
-    assert isinstance(live.instance, DocumentInstance), "exports are of authors' documents"
+        raise UnknownDocument(f"the file contains only one principal's view of {exported['document']} at {live.position}")
+    assert isinstance(live.instance, DocumentInstance), "only user documents are exported"
     return live.position, live.instance
 
 
 def cut(exported: dict[str, Any], position: Position) -> dict[str, Any]:
-    """The history up to a position."""
+    """Return the history truncated after a position."""
     rows = [row for row in exported["commands"] if position_of(row) <= position]
     shorter = exported | {"commands": rows, "position": {"epoch": position.epoch, "index": position.index}}
     if len(rows) < len(exported["commands"]):
-        # A history has only the chain of its end.
+        # An export has the hash chain only for its final position.
         shorter |= {"whole": False, "chain": ""}
     return shorter
 
 
 def seen_by(exported: dict[str, Any], who: Principal) -> tuple[dict[str, Any], list[str]]:
-    """A file of only what `who` saw at the end of a history, and the paths of values that cannot be restored from it.
+    """Return a redacted export of the final view of `who`, and the paths of the values that cannot be restored from it.
 
-    Raises UnknownDocument, PermissionDenied, and what `steps` raises.
+    Raises UnknownDocument, PermissionDenied, or any error from `steps`.
     """
     live = end(exported)
     instance = _existing(exported, live.position, instance_in(live))
@@ -153,7 +160,7 @@ def seen_by(exported: dict[str, Any], who: Principal) -> tuple[dict[str, Any], l
 
 
 def end(exported: dict[str, Any]) -> LiveDocument:
-    """The document as a node would hold it at the end of a history. Raises what `steps` raises."""
+    """Return the document as a node would hold it at the end of a history. Propagates errors from `steps`."""
     replay = _begun(exported)
     for _ in _run(replay, exported):
         pass
@@ -162,11 +169,11 @@ def end(exported: dict[str, Any]) -> LiveDocument:
 
 
 def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Position, list[dict[str, Any]]]:
-    """What a repair would change at the end of a history: the position, and a JSON Patch of the whole state.
+    """Dry-run a repair at the end of a history. Returns the position and a JSON Patch of the whole state.
 
-    order: the encoded RepairOrder.
+    order: the encoded `RepairOrder`.
 
-    Raises UnknownDocument, PositionMoved, what `check_order` and `check_repair` raise for the order, and what `steps` raises.
+    Raises UnknownDocument, PositionMoved, or any error from `check_order`, `check_repair` or `steps`.
     """
     live = end(exported)
     instance = _existing(exported, live.position, instance_in(live))
@@ -184,20 +191,25 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
 
 
 def shown(instance: DocumentInstance, who: Principal | None, arguments: bytes = b"") -> dict[str, Any]:
-    """The view of the document for `who`; without `who` the whole state with private fields.
+    """Return the document's view for `who`, or the whole state including private fields if `who` is None.
 
-    arguments: the arguments of views. Raises PermissionDenied if the gate does not admit the principal, and InvalidArguments.
+    arguments: the view arguments.
+
+    Raises PermissionDenied if the gate does not admit the principal, or InvalidArguments.
     """
     if who is None:
         return instance.state()
     if not instance.admits(who):
-        raise PermissionDenied(f"the document's gate says no to {who}")
+        raise PermissionDenied(f"the document's gate denies access to {who}")
     view: dict[str, Any] = msgspec.json.decode(instance.view(who, instance.arguments(arguments)))
     return view
 
 
 def views_of(exported: dict[str, Any], who: Principal) -> dict[Position, dict[str, Any] | None]:
-    """The view of `who` at each position; None where the gate is closed or there is no document. Raises what `steps` raises."""
+    """Return the view of `who` at each position, or None where the gate denies access or the document does not exist.
+
+    Propagates errors from `steps`.
+    """
     return {
         position: shown(instance, who) if instance is not None and instance.admits(who) else None
         for position, instance in states(exported)
@@ -207,7 +219,7 @@ def views_of(exported: dict[str, Any], who: Principal) -> dict[Position, dict[st
 def difference(
     exported: dict[str, Any], first: int, last: int, who: Principal | None, epoch: int = 0
 ) -> tuple[Position, Position, list[dict[str, Any]]]:
-    """The changes between two indexes, as a JSON Patch of the view for `who`. Raises what `at` and `shown` raise."""
+    """Return the changes between two indexes as a JSON Patch of the view for `who`. Raises like `at` and `shown`."""
     old: tuple[Position, dict[str, Any]] | None = None
     reached: tuple[Position, DocumentInstance | None] | None = None
     wanted = epoch or _last_epoch(exported)
@@ -221,12 +233,12 @@ def difference(
 
 
 def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:
-    """The commands that changed the value at a JSON pointer of the state, oldest first.
+    """Return the commands that changed the value at a JSON pointer into the state, oldest first.
 
-    Raises InvalidRequest if `pointer` is not a JSON pointer, and what `steps` raises.
+    Raises InvalidRequest if `pointer` is not a JSON pointer, or any error from `steps`.
     """
     if not pointer.startswith("/") or pointer == "/":
-        raise InvalidRequest(f"{pointer!r} is no path into the state: write /field, or /field/name/...")
+        raise InvalidRequest(f"{pointer!r} is not a valid path into the state: write /field, or /field/name/...")
     path = steps_of(pointer)
     found: list[Cause] = []
     begun = next(states(exported))[1] if "record" in exported else None
@@ -242,7 +254,7 @@ def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:
 
 
 def _touches(step: Step, field: str) -> bool:
-    """Whether a command can have changed a field. Creations, deletions and upgrades can change every field."""
+    """Return whether a command may have changed a field. Creations, deletions and upgrades can change any field."""
     if step.row["kind"] != "send":
         return True
     changes = step.outcome.changes

@@ -1,10 +1,10 @@
-"""What would have happened if one command of a history had said something else.
+"""Counterfactual replay: computes what would have happened if one command in a history had carried a different payload.
 
-What came from outside comes again, at the same times. What the document does by itself follows from its state: an alarm runs
-if it is set, and an answer counts if it was asked for. So other alarms may run than in the log.
+External inputs are replayed at their original times. The document's own activity follows from its state: an alarm fires only if
+it is armed, and an answer takes effect only if its ask is open. The alarms that fire may therefore differ from the log.
 
-Invariant: commands keep the positions of the log, so both histories can be compared. An alarm that only this one has runs
-between two of them.
+Invariant: commands keep their logged positions, so the two histories can be compared. An alarm that exists only in the changed
+history fires between two positions.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ from cluster.replay.verify import Replay
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 
 OWN_ALARMS_MAX: Final = 10_000
-"""How many alarms may run that the log does not have."""
+"""The maximum number of alarms that may fire without appearing in the log."""
 _ALL: Final = 1 << 30
 _ALWAYS_RUN: Final = (CommandKind.THAW, CommandKind.FORK, CommandKind.HEAL)
 
 
 class WhatIf(Replay):
-    """Runs the changed history.
+    """Replays a history in which one command's payload was changed.
 
-    absent: how many commands of the log did not come to run. added: how many alarms ran that the log does not have.
+    absent: the number of logged commands that did not run.
+    added: the number of alarms that fired but are not in the log.
     """
 
     def __init__(self, exported: dict[str, Any]) -> None:
@@ -41,20 +42,22 @@ class WhatIf(Replay):
         if kind in _ALWAYS_RUN or exists != (kind is CommandKind.CREATE):
             try:
                 return super()._run(row, kind, payload, seed)
-            except RejectedError:  # its alarm is not set here, or nobody was asked
+            except RejectedError:  # its alarm is not armed, or its ask is not open, in this history
                 pass
         self.absent += 1
         return Outcome(Code.REJECTED, b"{}")
 
     def catch_up(self, logged: Instance | None, row: dict[str, Any], until_ms: int) -> Iterator[tuple[Instance, Outcome]]:
-        """Run the alarms that are due before `until_ms` here, and not in the logged history. Yields after each of them.
+        """Fire the alarms that are due by `until_ms` in this history but not in the logged one, yielding after each.
 
-        row: the command before them. Raises InvalidRequest if there are too many.
+        row: the command that precedes them.
+
+        Raises InvalidRequest if there are too many.
         """
         while (instance := self.live.instance) is not None and (due := self._own(instance, logged, until_ms)) is not None:
             self.added += 1
             if self.added > OWN_ALARMS_MAX:
-                raise InvalidRequest(f"more than {OWN_ALARMS_MAX} alarms would have run that the history does not have")
+                raise InvalidRequest(f"the changed history would fire more than {OWN_ALARMS_MAX} additional alarms")
             seed = hashlib.blake2b(f"{row['seed']} {self.added}".encode(), digest_size=len(row["seed"]) // 2).digest()
             now_ms = max(due.due_ms, row["time_ms"])
             who, place = Principal.parse(TIME_PRINCIPAL), (self.live.index, self.live.epoch)
@@ -62,7 +65,7 @@ class WhatIf(Replay):
             yield instance, instance.fire(rings)
 
     def _own(self, instance: Instance, logged: Instance | None, until_ms: int) -> Due | None:
-        """The first item that is due here alone. Where both have one, the log says when it ran."""
+        """Return the first item that is due only in this history. For items due in both, the log determines when they run."""
         pending = instance.pending
         if pending is None or pending.due_ms is None or pending.due_ms > until_ms:
             return None

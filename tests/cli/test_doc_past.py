@@ -71,7 +71,7 @@ def test_audit_tells_by_its_exit_code_whether_a_secret_was_visible(home: Path) -
     assert (seen.code, seen.json["hidden"], seen.json["first"]) == (Exit.NO, False, {"epoch": 1, "index": 3})
     nothing = called("doc", "audit", "table.json", "--who", "ben@acme", "--secret", "4", cwd=home)
     assert nothing.code == Exit.USAGE
-    assert "nothing that could be changed" in nothing.err
+    assert "no payload values" in nothing.err
 
 
 def test_replay_shows_why_commands_failed(tmp_path: Path) -> None:

@@ -48,5 +48,5 @@ def test_a_history_without_its_beginning_is_refused() -> None:
     room.visitor("ann@acme").say(text="one")
     history = room.history()
     del history["commands"][0]
-    with pytest.raises(InvalidRequest, match="from creation on"):
+    with pytest.raises(InvalidRequest, match="document's creation"):
         Cursor(history).go_to(1)

@@ -221,5 +221,5 @@ def test_an_audit_says_that_it_cannot_change_a_body_that_is_nested_too_deep(ann_
     """The request is in the history although its handler refused it, and the audit ended with RecursionError."""
     with pytest.raises(BadRequest):
         ann_box.visitor(BEN).http.post("/secrets", body=b"[" * 5_000, media_type="application/json")
-    with pytest.raises(InvalidRequest, match="holds nothing that could be changed"):
+    with pytest.raises(InvalidRequest, match="no payload values"):
         audit(ann_box.history(), Principal("eve", "acme"), 4, None)
