@@ -1,24 +1,24 @@
-"""What operators see of a running cluster. `moot` and the dashboard ask the same questions here, and get the same answers.
+"""The operator's view of a running cluster. The CLI and the dashboard share this package, so they report the same results.
 
-status.py       asks every node, and makes one answer of all of them: `moot status --json`
-findings.py     the problems in that answer, each with a next step
-halts.py        the remedy for each kind of halted replica
-isolation.py    isolates a command that has halted a shard: `moot shards isolate`
-slowness.py     whose work lets clients wait
-bottlenecks.py   what else does: disks, the network, failing code, workers, other clients
-divergences.py  documents whose replicas differ, from the reports of all nodes
-busy.py         what the nodes work on now: `moot top`
-support.py      what a bug report needs
-releases.py     which releases and Python versions the nodes have
-history.py      the history of one document with its code, ready to be run again
-links.py        what a document has of others, and why something is missing
-recovery.py     the procedure of `moot shards recover`
-recovery_messages.py  its messages to and from nodes
-readiness.py    whether a cluster is healthy, and waiting until it is
-leader.py       calls that only the leader of a shard can serve
-gateways.py     finds a way to every node, from some addresses
-calls.py        one call to one node
-next_steps.py   what a person can do about an error
-rows.py         an answer of a node as JSON
-words.py        numbers, sizes and lengths of time as people read them
+status.py             queries every node and merges the responses: `moot status --json`
+findings.py           derives problems from that status, each with a next step
+halts.py              the remedy for each kind of halted replica
+isolation.py          isolates a command that has halted a shard: `moot shards isolate`
+slowness.py           attributes high latency to documents, principals and spaces
+bottlenecks.py        other causes of latency: disks, the network, failing code, workers and clients
+divergences.py        merges the nodes' reports of documents whose replicas diverged
+busy.py               the current load on the nodes: `moot top`
+support.py            collects the support bundle for a bug report
+releases.py           the Moot and Python versions that the nodes run
+history.py            exports a document's history and code for replay
+links.py              diagnoses a document's links and explains missing values
+recovery.py           the procedure behind `moot shards recover`
+recovery_messages.py  converts between its types and admin.proto
+readiness.py          checks whether a cluster is healthy, and waits until it is
+leader.py             a client for calls that only a shard's leader can serve
+gateways.py           discovers a route to every node from seed addresses
+calls.py              makes one RPC to one node
+next_steps.py         the suggested next step for each error
+rows.py               converts admin responses to JSON
+words.py              formats numbers, sizes and durations for display
 """

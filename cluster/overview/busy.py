@@ -1,4 +1,4 @@
-"""What the nodes of a cluster work on now, for `moot top`: the counts of `moot status`, added up for all nodes."""
+"""The data behind `moot top`: the nodes' recent load statistics from `moot status`, summed over the cluster."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from cluster.overview.slowness import slowness_row
 KINDS: Final = ("shards", "spaces", "documents", "principals")
 SHOWN_MAX: Final = 8
 TIMEOUT_S: Final = 10.0
-"""A node that is busy answers late, and is the one that matters."""
+"""Generous, because a busy node responds slowly and is the one that matters most."""
 
 
 async def busy_data(addresses: Sequence[Place]) -> dict[str, Any]:
-    """What `moot top --json` prints. Raises Unreached, or the refusal of the cluster."""
+    """Return the output of `moot top --json`. Raises Unreached, or the error with which the cluster rejected the caller."""
     answers = await ask_all(await gateways(addresses), "GetStatus", timeout_s=TIMEOUT_S)
     silent = sorted(node for node, answer in answers.items() if isinstance(answer, ClusterError))
     rows = [slowness_row(answer) for answer in answers.values() if not isinstance(answer, ClusterError)]
@@ -27,11 +27,11 @@ async def busy_data(addresses: Sequence[Place]) -> dict[str, Any]:
 
 
 def added_up(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """rows: what each node says of its last seconds, as `slowness_row` has it. Shares are of the time of one core."""
+    """Merge the `slowness_row` of each node. Load is expressed as a fraction of one core."""
     window_ms = max([row["window_ms"] for row in rows], default=0)
     found: dict[str, Any] = {
         "window_ms": window_ms,
-        "named": any(row["streams_max"] for row in rows),  # it comes with the names
+        "named": any(row["streams_max"] for row in rows),  # nodes report the limit only along with the names
         "nodes": sorted(map(_node_row, rows), key=lambda row: -row["busy"]),
     }
     for kind in KINDS:
@@ -46,7 +46,7 @@ def added_up(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _handlers(rows: Sequence[Mapping[str, Any]], window_ms: float) -> list[dict[str, Any]]:
-    """each_ms: how long one call takes on average."""
+    """Return the load of each handler. `each_ms` is the mean duration of one call."""
     spent_ms: defaultdict[str, float] = defaultdict(float)
     calls: Counter[str] = Counter()
     for row in rows:
@@ -61,7 +61,7 @@ def _handlers(rows: Sequence[Mapping[str, Any]], window_ms: float) -> list[dict[
 
 
 def _clients(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """What principals have open, those with most first."""
+    """Return the open streams and watches of each principal, in decreasing order."""
     streams: Counter[str] = Counter()
     watches: Counter[str] = Counter()
     for row in rows:
@@ -72,14 +72,14 @@ def _clients(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _named_row(name: str, parts: Sequence[Mapping[str, Any]], window_ms: float) -> dict[str, Any]:
-    """parts: of each node. Documents also have for whom most of the work was, and whether that was for reads."""
+    """Merge the per-node `parts` for one name. A document's row also has its main principal, and whether the work was reads."""
     most = max(parts, key=lambda each: each["ms"])
     whose = {field: most[field] for field in ("principal", "reads") if field in most}
     return {"name": name, "busy": _share(sum(each["ms"] for each in parts), window_ms), **whose}
 
 
 def _node_row(row: Mapping[str, Any]) -> dict[str, Any]:
-    """resent: the share of its packets to other nodes that it has sent again."""
+    """Return the summary of one node. `resent` is its retransmission rate for packets to other nodes."""
     sent = sum(each["sent"] for each in row["packets"])
     return {
         "name": row["node_id"],

@@ -1,4 +1,4 @@
-"""One call to one node, and which cluster that node belongs to."""
+"""Makes single RPCs to the nodes of a cluster."""
 
 from __future__ import annotations
 
@@ -24,14 +24,16 @@ from cluster.v1 import admin_pb2, documents_pb2
 NODE_METADATA: Final = "moot-node"
 
 REFUSALS: Final = (HandshakeFailed, PermissionDenied, Unauthenticated)
-"""A node that answers so is there, but does not talk to this caller."""
+"""Errors that show that a node is reachable but rejects this caller."""
 
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How to reach one cluster. addresses: gateways, in the order in which they are tried. proof: for a principal, or an empty
-    text for the default one, the arguments of `connect` that prove it. channels: if given, calls keep their channels there, by
-    address, and whoever gave it closes them.
+    """The connection settings for one cluster: its gateway addresses and the caller's credentials.
+
+    addresses: the gateways, in the order in which they are tried.
+    proof: returns the authentication arguments of `connect` for a principal. The empty string selects the default principal.
+    channels: an optional cache of channels by address. The caller that provides it must close them.
     """
 
     addresses: Sequence[str]
@@ -39,16 +41,16 @@ class Way:
     channels: dict[str, Http2Channel] | None = field(default=None, kw_only=True, repr=False)
 
     def at(self, address: str) -> Place:
-        """A node of this cluster."""
+        """Return the node of this cluster at an address."""
         return Place(address, self)
 
     @property
     def cluster_id(self) -> str:
-        """The identity that the cluster must have; empty if it is not known."""
+        """The expected cluster ID, or empty if it is unknown."""
         return ""
 
     def check(self, address: str) -> None:
-        """Called before each call to an address. Raises ClusterError if it must not be made."""
+        """A hook that runs before each call to an address. It raises ClusterError to prevent the call."""
 
     @property
     def places(self) -> list[Place]:
@@ -86,14 +88,18 @@ class Way:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where calls to one node go. address: a gateway. node: if given, the node to which that gateway passes the calls on."""
+    """The route to one node of a cluster, either direct or through another node's gateway.
+
+    address: the gateway to connect to.
+    node: if set, the node to which that gateway forwards the calls.
+    """
 
     address: str
     way: Way = field(compare=False, repr=False)
     node: str = ""
 
     def passed_on(self, node: str) -> Place:
-        """Another node, through this one."""
+        """Return the route to another node through this gateway."""
         return replace(self, node=node)
 
     def __str__(self) -> str:
@@ -101,12 +107,12 @@ class Place:
 
 
 async def ask_one(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
-    """A call of AdminService to exactly this node. Raises ClusterError; Unavailable if it does not answer."""
+    """Call an AdminService method on exactly this node. Raises ClusterError, or Unavailable if the node does not respond."""
     return await _call(place, admin_pb2, "AdminService", method, fields, timeout_s)
 
 
 async def ask_documents(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
-    """The same for DocumentService."""
+    """Like `ask_one`, for DocumentService."""
     return await _call(place, documents_pb2, "DocumentService", method, fields, timeout_s)
 
 
@@ -116,7 +122,7 @@ async def _call(place: Place, module: Any, service: str, method: str, fields: Ma
 
 
 async def ask_all(places: Mapping[str, Place], method: str, **fields: Any) -> dict[str, Any]:
-    """The answer of each node: a message, or the ClusterError that it failed with."""
+    """Call a method on all nodes concurrently, and return each node's response or ClusterError."""
 
     async def one(place: Place) -> Any:
         try:
@@ -128,7 +134,7 @@ async def ask_all(places: Mapping[str, Place], method: str, **fields: Any) -> di
 
 
 def _credentials(way: Way) -> Credentials:
-    """Those of the default principal. They are kept, so that a command for tokens runs once."""
+    """Return the default principal's credentials. They are cached so that a token command runs only once."""
     loop = asyncio.get_running_loop()
     known = _known.get(id(way))
     if known is None or known[0] is not loop:
@@ -137,4 +143,4 @@ def _credentials(way: Way) -> Credentials:
 
 
 _known: Final[dict[int, tuple[asyncio.AbstractEventLoop, Way, Credentials]]] = {}
-"""For each way its event loop and credentials. The way is kept, so that no other gets its id."""
+"""The cached event loop and credentials for each `Way`. The entry references the `Way` so that its `id` is not reused."""

@@ -1,4 +1,4 @@
-"""The reports of all nodes on documents whose replicas differ, for `moot doc divergences` and `moot status`."""
+"""Merges the nodes' reports of documents whose replicas diverged, for `moot doc divergences` and `moot status`."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from cluster.overview.rows import Row, row_of
 from cluster.overview.words import counted
 
 HEALED_SHOWN_MS: Final = 7 * 86_400_000
-"""How long `moot status` warns of a document that is healed."""
+"""How long `moot status` keeps warning about a document that has been healed."""
 DOCUMENTS_SHOWN_MAX: Final = 5
 STATUS_KEYS: Final = ("document", "position", "remedy", "next_epoch", "found_at_ms")
-"""What `moot status` keeps of a report. The path of the first different field may contain keys of a private table."""
+"""The report fields that `moot status` shows. The differing field's path is omitted: it may reveal a private table's keys."""
 
 _LIST: Final = "moot doc divergences"
 _UNHEALED: Final = {
-    "waiting": ("its replicas differ, and it takes no commands until enough voters answer", f"start them; {_LIST}"),
-    "healing": ("a replica was outvoted, and is not repaired yet", _LIST),
+    "waiting": ("its replicas differ, and it rejects commands until enough voters respond", f"start them; {_LIST}"),
+    "healing": ("a replica was outvoted and is not repaired yet", _LIST),
     "frozen": ("its replicas differ, and it is frozen", f"{_LIST}; then choose a replica: moot doc thaw"),
 }
 
 
 def merged_reports(reports: Iterable[Any]) -> list[Row]:
-    """Each report once, from the node that knows most about the repair; the newest first."""
+    """Deduplicate reports, preferring the node whose repair is most advanced, and return them newest first."""
     best: dict[tuple[str, str, int, int], Any] = {}
     for each in reports:
         place = (each.document.space, each.document.key, each.position.epoch, each.position.index)
@@ -33,14 +33,17 @@ def merged_reports(reports: Iterable[Any]) -> list[Row]:
 
 
 def consequence(row: Row) -> str:
-    """What a decided report means for the document's clients."""
+    """Describe what a resolved divergence means for the document's clients."""
     if row["next_epoch"] > int(row["position"].partition(".")[0]):
-        return f"it continues in epoch {row['next_epoch']}; answers from {row['position']} up to that epoch may be contradicted"
-    return f"its epoch did not rise, so positions from {row['position']} on may have had another meaning for clients"
+        return f"it continues in epoch {row['next_epoch']}; responses from {row['position']} up to that epoch may be invalid"
+    return f"its epoch is unchanged, so clients may have seen different states at positions from {row['position']} on"
 
 
 def warnings(rows: Iterable[Row], now_ms: int) -> Iterator[tuple[str, str]]:
-    """Text and next step for each document with an unfinished repair, then with a recent one. rows: the newest first."""
+    """Yield a message and a next step for each unrepaired document, and then for each recently repaired one.
+
+    rows: the reports, newest first.
+    """
     newest: dict[str, Row] = {}
     for row in rows:
         newest.setdefault(row["document"], row)

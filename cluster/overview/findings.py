@@ -1,7 +1,7 @@
-"""The findings of `moot status` and the dashboard: problems and current work, the most urgent first, each with a next step.
+"""The findings of `moot status` and the dashboard: problems and ongoing work, most urgent first, each with a next step.
 
-A pure function of what `moot status --json` has collected. An error makes the cluster degraded. A warning becomes an error if
-nobody does anything. A note tells what is in progress.
+The findings are a pure function of the data that `moot status --json` collects. An error marks the cluster as degraded, a
+warning will become an error if it is ignored, and a note describes work in progress.
 """
 
 from __future__ import annotations
@@ -19,20 +19,23 @@ from cluster.overview.words import counted, duration, numbers, size
 from cluster.shardmap.hashing import covers_all
 
 CLOCK_OFF_MS_MAX: Final = 500
-"""If its clock is off by more, a leader keeps its timestamps near the median of its voters. From 2 s on it hands over."""
+"""A leader with a larger clock offset keeps its timestamps near the median of its voters. At 2 s, it transfers leadership."""
 GOSSIP_OFF_MS_MAX: Final = 60_000
-"""In a secure cluster, the gossip of a node whose clock is off by more is dropped, see `cluster.security.sealing`."""
+"""A secure cluster drops the gossip of a node with a larger clock offset. See `cluster.security.sealing`."""
 DOCUMENTS_AHEAD_MS_MAX: Final = 2_000
-"""Differences between clocks make documents be ahead by less than this."""
+"""Normal clock skew puts document time ahead by less than this."""
 SLEWED: Final = 0.9
-"""The speed of `cluster.shard.slewed_clock`."""
+"""The rate of `cluster.shard.slewed_clock`."""
 MEMORY_FREE_LOW: Final = 256 << 20
-"""Bytes. With less free memory, the next snapshot or compaction may make the kernel kill the process."""
+"""With fewer bytes of free memory, the next snapshot or compaction may trigger the kernel's OOM killer."""
 DAY_MS: Final = 86_400_000
 EXPIRES_SOON_MS: Final = 14 * DAY_MS
 MOVES_SHOWN_MAX: Final = 5
 SLOW: Final = "slow"
-"""What the finding is about that is no reason to stop a restart of all nodes: users cause it, and it may last for days."""
+"""The topic of the high-latency finding.
+
+It does not block a rolling restart, because users cause it and it may last for days.
+"""
 HINDRANCES: Final = {
     "slow_disk": slow_disks,
     "network": lost_packets,
@@ -45,7 +48,10 @@ Finding = dict[str, str]
 
 
 def findings(data: dict[str, Any], now_ms: int) -> list[Finding]:
-    """All findings. Each has: severity (error, warning or note), about, text, next. now_ms: Unix time."""
+    """Return all findings, each with the keys severity (error, warning or note), about, text and next.
+
+    `now_ms` is Unix time.
+    """
     found = [*_nodes(data), *_shards(data), *_peers(data), *_secrets(data), *_time(data), *_archive(data["archive"])]
     found += [
         *_expiries(data["expiries"], now_ms),
@@ -66,7 +72,7 @@ def _finding(severity: str, about: str, text: str, next_step: str = "") -> Findi
 
 
 def lacks_copies(data: dict[str, Any]) -> bool:
-    """Whether some shard has fewer copies than are wanted, as far as that is known."""
+    """Return whether any shard is known to have fewer replicas than the replication factor."""
     return data["copies"] is not None and data["copies"] < data["copies_wanted"]
 
 
@@ -79,15 +85,15 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     short = [shard for shard in data["shards_under_replicated"] if shard not in stopped]
     away = {row["node_id"] for row in data["nodes"] if row["state"] != "alive"}  # a recovery must account for every node
     if stopped:
-        text = f"{numbers(stopped)}: no majority of the voters is alive, so nothing is taken there"
+        text = f"{numbers(stopped)}: no majority of the voters is alive, so no commands are accepted"
         missing = ",".join(sorted(away.union(data["voters_missing"])))
         recover = f"moot shards recover --lost {missing} --dry-run" if missing else "moot shards list"
-        choices = f"start the nodes that are down, and nothing is lost; if they are gone for good: {recover}"
+        choices = f"start the nodes that are down to avoid data loss; if they are permanently lost: {recover}"
         yield _finding("error", "quorum", text, choices)
     if lost := ",".join(data["recovery_unfinished"]):
         text = f"the recovery without {lost} is not finished"
         missing = ",".join(sorted(away.union(data["recovery_unfinished"])))
-        first = "" if missing == lost else "start the other nodes that are down; if they are gone too, "
+        first = "" if missing == lost else "start the other nodes that are down; if they are lost too, "
         yield _finding("error", "quorum", text, f"{first}continue it: moot shards recover --lost {missing} --dry-run")
     if leaderless:
         yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", _without_leader(data))
@@ -95,10 +101,8 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding("error", "replicas", f"{numbers(short)}: a replica is on a node that is not alive")
     elif not stopped and lacks_copies(data):
         copies, wanted = data["copies"], data["copies_wanted"]
-        text = (
-            f"there {'is' if copies == 1 else 'are'} only {counted(copies, 'copy', 'copies')} of some shards, and not {wanted}"
-        )
-        yield _finding("warning", "copies", text, "add nodes, and copies are made by themselves: moot node invite")
+        text = f"there {'is' if copies == 1 else 'are'} only {counted(copies, 'copy', 'copies')} of some shards, not {wanted}"
+        yield _finding("warning", "copies", text, "add nodes, and Moot replicates to them automatically: moot node invite")
     for node, shards in sorted(data.get("reserves", {}).items()):
         text = f"{node} keeps a reserve of {numbers(shards)} from before a recovery"
         yield _finding(
@@ -107,22 +111,24 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     lagging = {(row["shard"], row["node_id"]) for row in data["replicas_lagging"]}
     for row in data["halted"]:
         if (row["shard"], row["node_id"]) in lagging:
-            continue  # its leader says more
+            continue  # the leader's lag report is more informative
         yield _finding("error", "halted", text_of(row), remedy_of(row))
     for told in frozen_warnings(data.get("frozen", ())):
         yield _finding("warning", "frozen", *told)
 
 
 def _without_leader(data: dict[str, Any]) -> str:
-    """The next step for shards that have a majority by the shard map. The map lacks a move that the lost leader had not
-    reported yet. Only a recovery's survey of all replicas shows that, and it refuses if a majority is left.
+    """Return the next step for leaderless shards that have a quorum according to the shard map.
+
+    The map misses any move that the lost leader had not yet reported. Only a recovery's survey of all replicas reveals such a
+    move, and the recovery is rejected if a quorum remains.
     """
     down = ",".join(sorted(row["node_id"] for row in data["nodes"] if row["state"] != "alive"))
     if not down:
         return "an election takes seconds; then: moot nodes"
     return (
         "an election takes seconds; if none succeeds, start the nodes that are down, to which voters may have moved; "
-        f"if they are gone for good: moot shards recover --lost {down} --dry-run"
+        f"if they are permanently lost: moot shards recover --lost {down} --dry-run"
     )
 
 
@@ -130,53 +136,56 @@ def _without_leader(data: dict[str, Any]) -> str:
 
 
 def _peers(data: dict[str, Any]) -> Iterator[Finding]:
-    """Nodes that do not get what others send them."""
+    """Report replicas that have stopped catching up, and nodes that cannot communicate."""
     for node in dict.fromkeys(row["node_id"] for row in data["replicas_lagging"]):
         rows = [row for row in data["replicas_lagging"] if row["node_id"] == node]
         leaders = ", ".join(sorted({row["leader"] for row in rows}))
         text = (
-            f"{node} lacks entries of {numbers(sorted({row['shard'] for row in rows}))} and has taken none from {leaders} for "
+            f"{node} lags on {numbers(sorted({row['shard'] for row in rows}))} and has accepted no entries from {leaders} for "
             f"{duration(max(row['for_ms'] for row in rows))}"
         )
         yield _finding(
-            "error", "lagging", text, f"see the logs of {node} and {leaders}; do their releases go together? moot nodes"
+            "error",
+            "lagging",
+            text,
+            f"check the logs of {node} and {leaders}, and that their releases are compatible: moot nodes",
         )
     for row in data["peer_problems"]:
-        text = f"{row['node_id']} and {row['peer']} do not understand each other: {row['why']}"
+        text = f"{row['node_id']} and {row['peer']} cannot communicate: {row['why']}"
         yield _finding("error", "peers", text, "compare their releases (moot nodes) and their secrets (moot secrets status)")
 
 
 def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
-    """Secrets that were replaced, and are not everywhere yet."""
+    """Report secret rotations that have not reached all nodes."""
     secrets = data["secrets"]
     if secrets is None:
         return
-    old = "the stolen ones still count" if secrets["stolen_in_use"] else "the old ones still count"
+    old = "the stolen ones are still valid" if secrets["stolen_in_use"] else "the old ones are still valid"
     severity, maker = "error" if secrets["stolen_in_use"] else "warning", secrets["made_by"]
     if secrets["missing"]:
-        text = f"no node that answers has the new secrets, which {maker} has made, so {old}"
-        yield _finding(severity, "secrets", text, f"start {maker}; if it is lost or takes long: moot secrets rotate")
+        text = f"no reachable node has the new secrets that {maker} generated, so {old}"
+        yield _finding(severity, "secrets", text, f"start {maker}; if it is lost or slow to return: moot secrets rotate")
     elif secrets["nodes_lacking"]:
-        text = f"{', '.join(secrets['nodes_lacking'])}: the new secrets are not there yet, and {old}"
-        yield _finding("note", "secrets", text, "nodes get them within seconds; if not, their logs say why")
+        text = f"{', '.join(secrets['nodes_lacking'])}: the new secrets have not arrived yet, and {old}"
+        yield _finding("note", "secrets", text, "nodes normally receive them within seconds; otherwise, check their logs")
     away = [row["node_id"] for row in data["nodes"] if row["state"] != "alive"]
     if away and secrets["theft"]:
-        text = f"{', '.join(away)}: if secrets were stolen while it was away, it would believe whoever has them"
+        text = f"{', '.join(away)}: if secrets were stolen while it was down, it still trusts the stolen ones"
         yield _finding(
-            "note", "secrets", text, "first give it those of a node that runs, as its `secrets_file`: docs/security.md"
+            "note", "secrets", text, "before starting it, copy a running node's secrets to its `secrets_file`: docs/security.md"
         )
 
 
 def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
-    """Spaces whose code keeps a privacy fault of the release that deployed it."""
+    """Report spaces whose code retains a privacy bug of the release that deployed it."""
     for space in dict.fromkeys(row["space"] for row in exposures):
         first, *more = [row["what"] for row in exposures if row["space"] == space]
-        text = f"space {space} keeps privacy faults of an older release: {first}" + (f" (and {len(more)} more)" if more else "")
+        text = f"space {space} has privacy bugs from an older release: {first}" + (f" (and {len(more)} more)" if more else "")
         yield _finding("warning", "privacy", text, f"deploy it again, even if it is unchanged: moot space deploy {space} PATH")
 
 
 def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:
-    """Certificates that somebody must renew, and old files of clients."""
+    """Report expiring certificates, and client credentials that predate a secret rotation."""
     for what in dict.fromkeys(row["what"] for row in expiries):
         rows = [row for row in expiries if row["what"] == what]
         left_ms = min(row["at_ms"] for row in rows) - now_ms
@@ -185,16 +194,16 @@ def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:
         left = counted(max(0, left_ms) // DAY_MS, "day")
         when = f"expires in {left}" if left_ms > 0 else "has expired"
         if what == "former_secrets":
-            text = f"what clients have from before the secrets were replaced counts for {left} more"
-            yield _finding("note", "expiry", text, "give them new files: moot token create --context")
+            text = f"client credentials from before the secret rotation expire in {left}"
+            yield _finding("note", "expiry", text, "issue new credentials: moot token create --context")
         elif what == "client_certificate":
             nodes = ", ".join(row["node_id"] for row in rows if row["at_ms"] - now_ms <= EXPIRES_SOON_MS)
-            text = f"{nodes}: the client_certificate {when}" + ("" if left_ms > 0 else ", so clients refuse the connection")
-            next_step = "renew the file; nodes read it again within a minute"
+            text = f"{nodes}: the client_certificate {when}" + ("" if left_ms > 0 else ", so clients reject the connection")
+            next_step = "renew the file; nodes reload it within a minute"
             yield _finding("warning" if left_ms > 0 else "error", "expiry", text, next_step)
         else:
-            text = f"the certificate of the authority behind {what.removeprefix('issuer:')} {when}; without it no new keys come"
-            yield _finding("warning", "expiry", text, "give the new one: moot authority add --ca")
+            text = f"the CA certificate for {what.removeprefix('issuer:')} {when}; it is required to fetch new signing keys"
+            yield _finding("warning", "expiry", text, "provide the new certificate: moot authority add --ca")
 
 
 # -- the archive -----------------------------------------------------------------------------------------------------
@@ -205,63 +214,68 @@ def _archive(archive: dict[str, Any] | None) -> Iterator[Finding]:
         return
     for row in archive["nodes"]:
         if row["ended"]:
-            text = f"{row['node_id']} archives nothing any more: {row['ended']}"
-            yield _finding("warning", "archive", text, f"when that is done, start {row['node_id']} again")
+            text = f"{row['node_id']} has stopped archiving: {row['ended']}"
+            yield _finding("warning", "archive", text, f"fix the cause, then restart {row['node_id']}")
     for why in dict.fromkeys(row["trouble"] for row in archive["nodes"] if row["trouble"] and not row["ended"]):
         nodes = ", ".join(row["node_id"] for row in archive["nodes"] if row["trouble"] == why)
-        text = f"the archive takes nothing from {nodes}: {why}"
-        yield _finding("warning", "archive", text, "see whether it can be reached and takes the node's keys; commands go on")
+        text = f"{nodes} cannot write to the archive: {why}"
+        yield _finding(
+            "warning", "archive", text, "check that it is reachable and accepts the node's credentials; commands are unaffected"
+        )
     yield from _incomplete_archive(archive["nodes"])
     if any(row["replaces"] for row in archive["nodes"]):
-        text = "the archive's store replaces objects, so a copied data directory can destroy the archive"
-        yield _finding("warning", "archive", text, "use a service that knows conditional writes (If-None-Match)")
+        text = "the archive's store overwrites objects, so a copied data directory can destroy the archive"
+        yield _finding("warning", "archive", text, "use a service that supports conditional writes (If-None-Match)")
     if any(row["keeps_versions"] for row in archive["nodes"]):
-        text = "the archive's bucket keeps deleted objects as old versions, also those of erased documents"
-        yield _finding("note", "archive", text, "give it a rule that deletes noncurrent versions after some days")
+        text = "the archive's bucket keeps deleted objects as old versions, including those of erased documents"
+        yield _finding("note", "archive", text, "add a lifecycle rule that deletes noncurrent versions after a few days")
     if any(row["lacks_files"] for row in archive["nodes"]):
-        yield _finding("note", "archive", "files of more than 256 KiB are still on their way to the archive")
+        yield _finding("note", "archive", "files of more than 256 KiB are still being uploaded to the archive")
     if awaited := max([row["files_to_fetch"] for row in archive["nodes"]], default=0):
         text = f"{counted(awaited, 'file')} of more than 256 KiB {'is' if awaited == 1 else 'are'} still only in the archive"
-        yield _finding("note", "archive", text, "delete nothing there, also not what a lost cluster has left")
+        yield _finding("note", "archive", text, "do not delete anything from the archive, including a lost cluster's objects")
     if archive["nodes_without"]:
-        text = f"{', '.join(archive['nodes_without'])}: no archive is set, so what is led there is not archived"
-        yield _finding("warning", "archive", text, "set the same archive on all nodes")
+        text = f"{', '.join(archive['nodes_without'])}: no archive is configured, so shards led there are not archived"
+        yield _finding("warning", "archive", text, "configure the same archive on all nodes")
 
 
 def is_archive_complete(rows: list[dict[str, Any]], nodes_without: list[str]) -> bool:
-    """Whether the archive lacks at most the newest commands. rows: of the nodes that have an archive."""
+    """Return whether the archive is missing at most the latest commands. `rows` covers the nodes that have an archive."""
     return not (nodes_without or any(row["lacks_files"] for row in rows) or any(_incomplete_archive(rows)))
 
 
 def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
-    """Why a restore would fail now. rows: of the nodes that have an archive."""
+    """Report the reasons why a restore would fail now. `rows` covers the nodes that have an archive."""
     cut, without_base, without_packs = (
         {shard for row in rows for shard in row[key]} for key in ("shards_cut", "shards_without_base", "shards_without_packs")
     )
     if len({row["archive_id"] for row in rows if row["archive_id"]}) > 1:
         text = "the nodes write to different archives, so none of them is complete"
-        yield _finding("warning", "archive", text, "set the same archive on all nodes, and restart them")
+        yield _finding("warning", "archive", text, "configure the same archive on all nodes, and restart them")
     if without_packs:
-        text = f"{numbers(sorted(without_packs))}: the archive lacks the packs of cold documents, and cannot be restored"
+        text = f"{numbers(sorted(without_packs))}: the archive is missing packs of cold documents and cannot be restored"
         remedy = (
-            "move away the packs that `moot backup verify` calls damaged, "
-            "then copy the cluster's folder cold/ from the previous archive without replacing objects"
+            "move away the packs that `moot backup verify` reports as damaged, "
+            "then copy the cluster's cold/ directory from the previous archive without overwriting objects"
         )
         yield _finding("warning", "archive", text, remedy)
     if cut:
-        text = f"{numbers(sorted(cut))}: the log was cut, and the archive may lack a part, so some moments cannot be restored"
-        remedy = "let the archive take objects again; a new base follows by itself. Then repeat recent erasures"
+        text = f"{numbers(sorted(cut))}: the log was truncated and the archive may have a gap, which cannot be restored"
+        remedy = "make the archive writable again; a new base follows automatically. Then repeat recent erasures"
         yield _finding("warning", "archive", text, remedy)
     elif waiting := sorted(without_base - without_packs):
-        text = f"{numbers(waiting)}: the archive is still to get a base, without which nothing can be restored"
+        text = f"{numbers(waiting)}: the archive has no base yet, so nothing can be restored"
         yield _finding("note", "archive", text)
     elif not without_packs and not _is_confirmed(rows):
-        text = "the archive may be incomplete: some shard has no leader that has confirmed its part"
+        text = "the archive may be incomplete: not every shard's leader has confirmed its part"
         yield _finding("note", "archive", text)
 
 
 def _is_confirmed(rows: list[dict[str, Any]]) -> bool:
-    """Whether leaders have confirmed the system shard and every key hash. Nodes before release 0.4 cannot, and are believed."""
+    """Return whether leaders have confirmed the archive of the system shard and of the whole hash space.
+
+    Nodes before release 0.4 cannot confirm it, and are trusted.
+    """
     if any(not row["archive_id"] and not row["unidentified"] for row in rows):
         return True
     shards = [shard for row in rows for shard in row["restorable"]]
@@ -271,8 +285,8 @@ def _is_confirmed(rows: list[dict[str, Any]]) -> bool:
 
 def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
     if data["alarms_held"]:
-        text = "since the restore no alarm rings, and no ask is handed out"
-        yield _finding("warning", "alarms", text, "see that everything is right, then: moot backup release")
+        text = "alarms and asks have been held since the restore"
+        yield _finding("warning", "alarms", text, "verify the restored data, then: moot backup release")
 
 
 # -- nodes -----------------------------------------------------------------------------------------------------------
@@ -290,21 +304,24 @@ def _nodes(data: dict[str, Any]) -> Iterator[Finding]:
             continue
         yield from _vitals(name, row)
         if abs(row["clock_ahead_ms"] or 0) > CLOCK_OFF_MS_MAX:
-            yield _finding("warning", "clock", _clock(row), "set it (chrony, timedatectl); from 2 s on the node leads nothing")
+            yield _finding("warning", "clock", _clock(row), "set it (chrony, timedatectl); at 2 s it gives up leadership")
     for address in sorted(silent):
-        yield _finding("error", "node", f"{address} does not answer", "is it the right address? moot nodes lists them")
+        yield _finding("error", "node", f"{address} does not answer", "check the address against moot nodes")
 
 
 def _is_unheard(row: dict[str, Any], data: dict[str, Any]) -> bool:
-    """Whether a node runs and looks dead, because the others drop its gossip. Its clock is known only while it is connected."""
+    """Return whether a running node appears dead because its clock skew makes the other nodes drop its gossip.
+
+    Its clock offset is known only while it is connected.
+    """
     runs = row.get("process") in (None, "running")
     return runs and data["secrets"] is not None and abs(row["clock_ahead_ms"] or 0) > GOSSIP_OFF_MS_MAX
 
 
 def _unheard(row: dict[str, Any]) -> Finding:
     taken_for = "stopped" if row["state"] == "left" else row["state"]
-    text = f"{_clock(row)}, so they drop its gossip, and take it for {taken_for}"
-    return _finding("error", "clock", text, "set it (chrony, timedatectl); the node need not be started again")
+    text = f"{_clock(row)}, so they drop its gossip and consider it {taken_for}"
+    return _finding("error", "clock", text, "set it (chrony, timedatectl); the node does not need a restart")
 
 
 def _clock(row: dict[str, Any]) -> str:
@@ -313,15 +330,15 @@ def _clock(row: dict[str, Any]) -> str:
 
 
 def _time(data: dict[str, Any]) -> Iterator[Finding]:
-    """Clocks that were ahead are right again, and documents are not."""
+    """Report document time that is still ahead after fast clocks were corrected."""
     ahead_ms = data["documents_ahead_ms"]
     if ahead_ms > DOCUMENTS_AHEAD_MS_MAX:
         text = (
-            f"the time of documents is {duration(ahead_ms)} ahead, as the clocks were before; "
-            f"it passes more slowly, and is right in {duration(data['documents_right_in_ms'])}"
+            f"document time is {duration(ahead_ms)} ahead because the clocks were ahead earlier; "
+            f"it is being slewed and will be correct in {duration(data['documents_right_in_ms'])}"
         )
-        sooner = "to have it right sooner: moot shards time --speed 50"
-        yield _finding("warning", "time", text, f"see that all nodes keep their clocks (chrony, timedatectl); {sooner}")
+        sooner = "to correct it sooner: moot shards time --speed 50"
+        yield _finding("warning", "time", text, f"synchronize the clocks of all nodes (chrony, timedatectl); {sooner}")
 
 
 def _away(row: dict[str, Any], worked_on: bool, hangs: bool) -> Finding:
@@ -334,14 +351,14 @@ def _away(row: dict[str, Any], worked_on: bool, hangs: bool) -> Finding:
     if process is not None and process != "running":
         return _finding("error", "node", f"{name} {what}: its process is {process}", f"moot restart {name}")
     if hangs:
-        text = f"{name} {what}: its process hangs; its machine takes what the others send, but nothing comes back"
-        return _finding("error", "node", text, "see whether the process is stopped or its machine swaps; else start it again")
-    for_good = f"if it is gone for good: moot node decommission {name}"
-    return _finding("error", "node", f"{name} {what}", f"start it, or find out: moot nodes --why {name}; {for_good}")
+        text = f"{name} {what}: its process hangs; its machine acknowledges packets, but the node sends no replies"
+        return _finding("error", "node", text, "check whether the process is suspended or swapping; otherwise restart it")
+    for_good = f"if it is permanently lost: moot node decommission {name}"
+    return _finding("error", "node", f"{name} {what}", f"start it, or investigate: moot nodes --why {name}; {for_good}")
 
 
 def _files(name: str) -> Finding:
-    text = f"{name} takes no new connections: it has too few open files left"
+    text = f"{name} rejects new connections: it is running out of file descriptors"
     return _finding("error", "files", text, "raise its limit: LimitNOFILE of systemd, ulimit -Hn")
 
 
@@ -349,29 +366,29 @@ def _vitals(name: str, row: dict[str, Any]) -> Iterator[Finding]:
     free, least = row["disk_free_bytes"], row["disk_free_bytes_min"]
     if free is not None and least is not None and free < 2 * least:
         if free < least:
-            text = f"{name}: {size(free)} of disk left, it takes no commands below {size(least)}"
-            yield _finding("error", "disk", text, f"make room there, or let it lead nothing: moot node drain {name}")
+            text = f"{name}: {size(free)} of disk left; it rejects commands below {size(least)}"
+            yield _finding("error", "disk", text, f"free up disk space, or move its leaders away: moot node drain {name}")
         else:
-            text = f"{name}: {size(free)} of disk left; below {size(least)} it takes no commands"
-            yield _finding("warning", "disk", text, "make room there")
+            text = f"{name}: {size(free)} of disk left; below {size(least)} it rejects commands"
+            yield _finding("warning", "disk", text, "free up disk space")
     if row["files_short"]:
         yield _files(name)
     left = row["memory_free_bytes"]
     if left is not None and left < MEMORY_FREE_LOW:
-        text = f"{name}: {size(left)} of memory left on its machine, {size(row['memory_bytes'])} are the node's"
-        yield _finding("warning", "memory", text, "stop what else runs there, or lower cache_bytes_max")
+        text = f"{name}: {size(left)} of memory left on its machine; the node uses {size(row['memory_bytes'])}"
+        yield _finding("warning", "memory", text, "stop other processes on that machine, or lower cache_bytes_max")
 
 
 def _maintenance(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
     worked_on = data["maintenance"]
     if worked_on is not None:
         name, left_ms = worked_on["node_id"], max(0, worked_on["until_ms"] - now_ms)
-        text = f"{name} is under maintenance for {duration(left_ms)} more: it leads nothing, nothing is rebuilt for its sake"
+        text = f"{name} is under maintenance for {duration(left_ms)} more: it leads no shards and its replicas stay in place"
         yield _finding("note", "maintenance", text, f"moot node maintenance {name} --end")
 
 
 def _releases(data: dict[str, Any]) -> Iterator[Finding]:
-    """The progress of an upgrade of Moot or of Python."""
+    """Report the progress of a rolling upgrade of Moot or Python."""
     if text := mixture(row["version"] for row in data["nodes"]):
         yield _finding("note", "releases", text, "moot nodes")
     if text := python_mixture(row["python_version"] for row in data["nodes"]):
@@ -379,7 +396,7 @@ def _releases(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _slowness(data: dict[str, Any]) -> Iterator[Finding]:
-    """Whose work lets others wait, and what else does."""
+    """Report high latency and its causes."""
     slow = slow_answers(data["recent_work"])
     if slow is not None:
         yield _finding("error", SLOW, *slow)
@@ -392,17 +409,17 @@ def _slowness(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding("note", "waiting", *waiting)
 
 
-# -- what moves ------------------------------------------------------------------------------------------------------
+# -- placement -------------------------------------------------------------------------------------------------------
 
 
 def _placement(data: dict[str, Any]) -> Iterator[Finding]:
     placement = data["placement"]
     if placement is None:
-        text = "whether replicas are where they should be is not known: nobody who leads shard 0 answers"
-        yield _finding("warning", "placement", text, "wait some seconds, then look which nodes of shard 0 are down")
+        text = "replica placement is unknown: no leader of shard 0 responds"
+        yield _finding("warning", "placement", text, "wait a few seconds, then check which nodes of shard 0 are down")
         return
     if placement["standstill"] and placement["automatic"]:
-        yield _finding("warning", "placement", f"nothing moves by itself: {placement['standstill']}")
+        yield _finding("warning", "placement", f"automatic placement is paused: {placement['standstill']}")
     of = {name: [each for each in placement["shards"] if each["state"] == name] for name in ("blocked", "moving")}
     for each in of["blocked"][:MOVES_SHOWN_MAX]:
         text = f"shard {each['shard']} is blocked: {each['why']}"
@@ -415,13 +432,13 @@ def _placement(data: dict[str, Any]) -> Iterator[Finding]:
     if rest:
         yield _finding("note", "placement", _rest(rest), "moot shards why")
     if placement["remaining_ms"] is not None:
-        yield _finding("note", "move", f"about {duration(placement['remaining_ms'])} to go, at the pace so far")
+        yield _finding("note", "move", f"about {duration(placement['remaining_ms'])} remaining at the current rate")
 
 
 def _move(each: dict[str, Any]) -> str:
     facts = [f"for {duration(each['moving_ms'])}"] if each["moving_ms"] is not None else []
-    facts += [f"lacks {counted(each['lag_entries'], 'entry', 'entries')}"] if each["lag_entries"] else []
-    return f"shard {each['shard']} moves: {each['why']}" + (f" ({', '.join(facts)})" if facts else "")
+    facts += [f"{counted(each['lag_entries'], 'entry', 'entries')} behind"] if each["lag_entries"] else []
+    return f"shard {each['shard']} is moving: {each['why']}" + (f" ({', '.join(facts)})" if facts else "")
 
 
 def _rest(rows: list[dict[str, Any]]) -> str:

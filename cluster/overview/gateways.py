@@ -1,7 +1,7 @@
-"""Finds a way to every node of a cluster, from some addresses of it.
+"""Discovers a route to every node of a cluster, starting from seed addresses.
 
-A node is called at the address that it announces to clients. If that leads nowhere from here, or to another node, the call goes
-through a node that was reached: nodes may stand behind NAT, behind one load balancer, or at the end of a tunnel.
+A node is called at the address that it advertises to clients. If that address is unreachable or leads to another node, calls
+are forwarded through a reachable node instead. This supports nodes behind NAT, a shared load balancer or a tunnel.
 """
 
 from __future__ import annotations
@@ -16,12 +16,15 @@ from cluster.overview.next_steps import Unreached
 
 WAY_TIMEOUT_S: Final = 1.0
 SLOWER_S: Final = 0.3
-"""How long to wait for other nodes after the first one has answered."""
-UNREACHABLE_NEXT: Final = "look: moot status; start nodes: moot up, moot restart N; or name one: --address host:port"
+"""How long to wait for the other nodes after the first one has responded."""
+UNREACHABLE_NEXT: Final = "check: moot status; start nodes: moot up, moot restart N; or select one: --address host:port"
 
 
 async def gateways(addresses: Sequence[Place]) -> dict[str, Place]:
-    """Every known node, by its id. Nodes that were reached come first. Raises Unreached, or the refusal of the cluster."""
+    """Return a route to every known node by ID, with the nodes that responded first.
+
+    Raises Unreached, or the error with which the cluster rejected the caller.
+    """
     statuses = await first_answers(addresses)
     tried = [f"{address}: {error.message}" for address, error in statuses.items() if isinstance(error, ClusterError)]
     reached = {status.node_id: address for address, status in statuses.items() if not isinstance(status, ClusterError)}
@@ -42,9 +45,10 @@ async def gateways(addresses: Sequence[Place]) -> dict[str, Place]:
 
 
 async def _place_of(node: str, announced: str, through: Place, cluster: str) -> Place:
-    """How to reach a node: directly if it answers at the address that it announces, else `through` another one.
+    """Return a direct route to a node if it responds at its advertised address, or else a route via `through`.
 
-    Another node may answer there: of this cluster, behind a load balancer, or of another one on this machine.
+    A different node may respond at that address: one of this cluster behind a load balancer, or one of another cluster on this
+    machine.
     """
 
     async def leads(address: Place) -> bool:
@@ -60,7 +64,7 @@ async def _place_of(node: str, announced: str, through: Place, cluster: str) -> 
 
 
 async def first_answers(addresses: Sequence[Place]) -> dict[Place, Any]:
-    """GetStatus of each address that answers about as fast as the first one. It does not wait for nodes that hang."""
+    """Call GetStatus on all addresses, and return the results that arrive no later than shortly after the first response."""
 
     async def one(address: Place) -> None:
         try:

@@ -1,4 +1,4 @@
-"""The remedies for replicas that do not apply their log (see `Halted.kind` in admin.proto), and for frozen documents."""
+"""The remedies for halted replicas (see `Halted.kind` in admin.proto) and for frozen documents."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ _ISOLATE: Final = "moot shards isolate {shard} {raft_index} {offset} --reason TE
 
 REMEDIES: Final = {
     "command": _ISOLATE,
-    "asking": "wait some seconds: the node asks the other replicas whether they have applied the command",
-    "rebuilding": "wait: the replica is rebuilt from one that has applied the command",
+    "asking": "wait a few seconds: the node is checking whether other replicas have applied the command",
+    "rebuilding": "wait: the replica is being rebuilt from one that has applied the command",
     "isolating": "wait: the command is being isolated",
     "quorum": "start the nodes that are down; without a majority the command cannot be isolated",
     "system": "remove the cause (memory, release), delete suspects.json in the data directory of {node_id}, and restart it",
@@ -22,9 +22,9 @@ REMEDIES: Final = {
     "damaged": "wait: the shard's leader rebuilds the replica",
     "only_copy": "no other voter can rebuild it: keep the data directory of {node_id}, and see moot backup restore --help",
     "diverged": "moot doc divergences",
-    "stalled": "wait; if it lasts, start the nodes that are down: they may have the code",
+    "stalled": "wait; if this persists, start the nodes that are down: they may have the code",
     "parked": f"start the nodes that are down; if they are gone or lost power, accept the loss: {_ISOLATE} --unsafe",
-    "split": "wait: it continues when the parked document does",
+    "split": "wait: it resumes when the parked document does",
     "lost": "wait: the shard's leader replaces the replica",
     "only_voter": "copy the data directory of {node_id}, then: moot shards recover --shard {shard} --dry-run",
     "lagging": "see the log of {node_id}",
@@ -32,20 +32,20 @@ REMEDIES: Final = {
 
 
 def remedy_of(row: dict[str, Any]) -> str:
-    """The next step for a row of `halted`. Nodes before release 0.4 report no kind."""
+    """Return the next step for a row of `halted`. Nodes before release 0.4 report no kind."""
     without_kind = _ISOLATE if row.get("document") else "moot shards list --halted"
     return REMEDIES.get(row.get("kind") or "", without_kind).format(**row)
 
 
 def text_of(row: dict[str, Any]) -> str:
-    """A row of `halted` as a sentence."""
+    """Describe a row of `halted` in one sentence."""
     if row.get("kind") == "parked":
         return f"{row['document']} is parked at entry {row['raft_index']} of shard {row['shard']}: {row['cause']}"
     return f"shard {row['shard']} halted on {row['node_id']} at entry {row['raft_index']}: {row['cause']}"
 
 
 def frozen_warnings(documents: Sequence[str]) -> Iterator[tuple[str, str]]:
-    """Text and next step for the documents that are frozen after aborts or an isolation."""
+    """Yield a message and a next step for each document that was frozen after aborts or an isolation."""
     for document in documents[:FROZEN_SHOWN_MAX]:
         cause = f"moot space errors {document.partition('/')[0]}"
         thaw = f"moot doc repair {shlex.quote(document)} --thaw --reason TEXT"

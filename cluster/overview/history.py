@@ -1,4 +1,4 @@
-"""The history of one document with its code, read from a node that has it. `cluster.replay` runs it again."""
+"""Exports a document's history and code from a node that has a replica, for `cluster.replay` to replay."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.v1 import admin_pb2
 
 PAGE: Final = 50
-"""Commands of one answer. So many fit into it however large they are, as when each brings a picture."""
+"""The default number of commands per response. This many always fit, even if each one carries an image."""
 PAGE_MAX: Final = 500
-"""The same after a page with small commands, so that a long history takes few calls."""
+"""The page size after a page of small commands, so that a long history needs few calls."""
 SMALL_PAGE_BYTES: Final = 1 << 20
 CALL_TIMEOUT_S: Final = 5.0
 
 
 async def holders_of(addresses: Sequence[Place], target: DocumentId) -> tuple[dict[str, Place], list[str]]:
-    """How to reach each node, and which of them have a replica of the document, the leader first."""
+    """Return the route to each node, and the nodes that have a replica of the document, leader first."""
     places = await gateways(addresses)
     return places, await _holders_among(places, target)
 
@@ -43,16 +43,16 @@ async def _holders_among(places: Mapping[str, Place], target: DocumentId) -> lis
 
 
 Ask = Callable[..., Awaitable[Any]]
-"""Calls a method of AdminService at one node: its name, and the fields of the request."""
+"""Calls an AdminService method on one node, given the method's name and the request's fields."""
 
 
 async def holder_of(addresses: Sequence[Place], target: DocumentId) -> Ask:
-    """A node with a replica of the document: the leader if it answers. Other nodes have no history of it."""
+    """Return a caller for a node that has a replica of the document, preferably the leader. Only replicas have its history."""
     return await holder_among(await gateways(addresses), target)
 
 
 async def holder_among(places: Mapping[str, Place], target: DocumentId) -> Ask:
-    """The same for a caller that knows how to reach each node."""
+    """Like `holder_of`, for a caller that already has the routes to all nodes."""
     holders = await _holders_among(places, target)
     for node in holders:
         with contextlib.suppress(Unavailable, OutcomeUnknown):
@@ -64,9 +64,9 @@ async def holder_among(places: Mapping[str, Place], target: DocumentId) -> Ask:
 async def read_history(
     ask: Ask, target: DocumentId, epoch: int, first: int, limit: int, *, archived: bool = False
 ) -> tuple[list[Any], Any]:
-    """Read the commands of one epoch from `first` on, 0 for the earliest. Returns them and the first answer.
+    """Read the commands of one epoch, starting at index `first` (0 for the earliest). Returns them and the first response.
 
-    archived: also those that only the archive has.
+    archived: whether to include commands that exist only in the archive.
     """
     commands: list[Any] = []
     answered = None
@@ -85,24 +85,24 @@ async def read_history(
         except ClusterError:
             if wanted <= PAGE:
                 raise
-            page = longest = PAGE  # the next commands may be too large for one answer
+            page = longest = PAGE  # the next commands may be too large for one response
             continue
         page = longest if answer.ByteSize() < SMALL_PAGE_BYTES else PAGE
         commands += answer.commands
         answered = answered or answer
         first = first or answer.earliest_index
         is_last = len(answer.commands) < wanted
-        if is_last and archived and answer.commands:  # only the page may end here
+        if is_last and archived and answer.commands:  # a short page need not be the last one
             is_last = _reached(answered.position, commands[-1].position)
         if is_last or (limit and len(commands) >= limit):
             return commands, answered
 
 
 async def read_end(ask: Ask, target: DocumentId, epoch: int, count: int) -> tuple[list[Any], Any]:
-    """Read the last commands of one epoch. Returns them and the first answer."""
+    """Read the last commands of one epoch. Returns them and the first response."""
     _, answer = await read_history(ask, target, epoch, 0, 1)
     first = 0
-    if (epoch or answer.epochs[-1]) == answer.position.epoch:  # where the others end is not known
+    if (epoch or answer.epochs[-1]) == answer.position.epoch:  # the end of an earlier epoch is unknown
         first = max(1, answer.position.index - count + 1)
     archived = first < answer.earliest_index
     if archived:
@@ -116,20 +116,21 @@ Warn = Callable[[str], None]
 
 
 def _keep_quiet(trouble: str) -> None:
-    """What a caller does who wants nothing of the archive."""
+    """Ignore an archive error. This is the default for callers that do not need the archive."""
 
 
 async def exported_history(
     addresses: Sequence[Place], target: DocumentId, back_to: tuple[int, int] | None = None, warn: Warn = _keep_quiet
 ) -> dict[str, Any]:
-    """The history of a document with its code, in the form of an exported file. Raises UnknownDocument, ClusterError.
+    """Return a document's history and code in the export format. Raises UnknownDocument or ClusterError.
 
-    back_to: a position that it has to reach: epoch, 0 for the present one, and index. If nodes have deleted that, the archive
-    is read. None: what the nodes have is enough. warn: called with the reason if the archive cannot be read.
+    back_to: the (epoch, index) that the history must reach back to, where epoch 0 means the current one. The archive is read if
+    the nodes have deleted that position. None accepts whatever the nodes have.
+    warn: called with the reason if the archive cannot be read.
     """
     places = await gateways(addresses)
     found = await exported_from(await holder_among(places, target), target, back_to, warn)
-    if not _can_be_run(found):  # a replica that was away may lack the record with which its history begins
+    if not _can_be_run(found):  # a replica that was offline may be missing the checkpoint at which its history starts
         for node in await _holders_among(places, target):
             with contextlib.suppress(Unavailable, OutcomeUnknown):
                 ask = functools.partial(ask_one, places[node], timeout_s=CALL_TIMEOUT_S)
@@ -145,7 +146,7 @@ def _can_be_run(exported: Mapping[str, Any]) -> bool:
 async def exported_from(
     ask: Ask, target: DocumentId, back_to: tuple[int, int] | None = None, warn: Warn = _keep_quiet
 ) -> dict[str, Any]:
-    """The same, from a node that has the document."""
+    """Like `exported_history`, from a given node that has the document."""
     inspected = await ask("InspectDocument", document={"space": target.space, "key": target.key})
     if not inspected.exists:
         raise UnknownDocument(f"{target} was never created")
@@ -178,8 +179,9 @@ async def exported_from(
 async def _beginning(
     ask: Ask, target: DocumentId, warn: Warn, *, archived: bool = False
 ) -> tuple[list[int], bytes, tuple[float, int]]:
-    """The epochs of which there are commands, the record from which they can be run if older ones were deleted, and the first
-    position that can be shown with that.
+    """Return the epochs that have commands, the checkpoint to replay them from, and the first position that can be shown.
+
+    The checkpoint is empty unless older commands were deleted.
     """
     named = {"space": target.space, "key": target.key}
     try:
@@ -195,23 +197,23 @@ async def _beginning(
 
 
 def _follows(before: int, epoch: int) -> bool:
-    """Whether no epoch is missing between these two. A recovery of the shard skips many numbers."""
+    """Return whether two epochs are consecutive. A shard recovery skips many epoch numbers."""
     return epoch == before + 1 or epoch // EPOCHS_SKIPPED > before // EPOCHS_SKIPPED
 
 
 def _skips_epochs(command: Any) -> bool:
-    """Whether a command may skip epochs that only other replicas had: a heal, or one that was isolated or aborted."""
+    """Return whether a command may skip epochs that only other replicas had: a heal, or an isolated or aborted command."""
     is_aborted = abort_of_row(command_row(command)) is not None
     return bool(command.kind == admin_pb2.COMMAND_KIND_HEAL or command.code == "POISONED" or is_aborted)
 
 
 def begins(command: Any) -> bool:
-    """Whether a command can be the first of a document. A fork begins at the index at which it was taken."""
+    """Return whether a command can be a document's first. A fork starts at the index at which it was taken."""
     return bool(command.position.index == 1 or command.kind == admin_pb2.COMMAND_KIND_FORK)
 
 
 def _ended(command: Any) -> bool:
-    """Whether a command erased the document, so that what follows is another one."""
+    """Return whether a command erased the document, so that later commands belong to a new one."""
     return command.kind == admin_pb2.COMMAND_KIND_ERASE and not json.loads(command.payload).get("history")
 
 
@@ -220,7 +222,7 @@ def _reached(position: Any, end: Any) -> bool:
 
 
 def what_of(row: dict[str, Any]) -> str:
-    """What a command of a history did, for a cell of a table."""
+    """Summarize a command of a history for a table cell."""
     kind: str = row["kind"]
     if kind == "send":
         return f"{row['channel']} {row['payload']}"
@@ -231,7 +233,7 @@ def what_of(row: dict[str, Any]) -> str:
         return f"answer {row['payload']}"
     if kind == "deliver":
         item = decode_delivery(row["payload"].encode())
-        return f"{item.channel} {bytes(item.payload).decode()}" if item.channel else "a message was taken back"
+        return f"{item.channel} {bytes(item.payload).decode()}" if item.channel else "a message was cancelled"
     if kind == "sent":
         sent = decode_conclusion(row["payload"].encode())
         ended = {ABSENT: "no such document", LOST: "unknown"}.get(sent.code) or Code(sent.code).name

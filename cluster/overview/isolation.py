@@ -1,4 +1,4 @@
-"""Isolates a command that has halted a shard, or at which a document stays parked: the logic of `moot shards isolate`."""
+"""The logic of `moot shards isolate`, which isolates a command that has halted a shard or keeps a document parked."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ _ASKED_FIRST: Final = ("parked", "isolating", "command")
 
 @dataclass(frozen=True, slots=True)
 class Isolated:
-    """A command that is isolated. node: the one that was asked. epoch: the document's new epoch; 0 if it has kept its epoch."""
+    """The result of isolating a poison command.
+
+    node: the node that performed the isolation.
+    epoch: the document's new epoch, or 0 if its epoch is unchanged.
+    """
 
     node: str
     document: str | None
@@ -30,10 +34,12 @@ class Isolated:
 async def isolate(
     addresses: Sequence[Place], shard: int, index: int, offset: int, reason: str, *, unsafe: bool = False
 ) -> Isolated:
-    """Isolate a command through a node that has halted at it, and wait until that is committed.
+    """Isolate a command through a node that has halted at it, and wait until the isolation is committed.
 
-    unsafe: go on although a replica may have applied the command. Raises NotHalted, CommandApplied, IsolationUnsafe,
-    Unavailable if the shard has no majority, and OutcomeUnknown if the isolation has begun and is not committed in time.
+    unsafe: proceed even if a replica may have applied the command.
+
+    Raises NotHalted, CommandApplied, IsolationUnsafe, Unavailable if the shard has no quorum, or OutcomeUnknown if the
+    isolation has started but is not committed in time.
     """
     places = await gateways(addresses)
     answers = await ask_all(places, "ListHalted")
@@ -49,7 +55,7 @@ async def isolate(
     halted = [node for node, row in rows.items() if (row.raft_index, row.offset) == (index, offset)]
     if not halted:
         raise NotHalted(
-            f"shard {shard} has not halted at command {offset} of entry {index} on any node that answers"
+            f"shard {shard} has not halted at command {offset} of entry {index} on any reachable node"
             + (f"; {', '.join(silent)} did not answer" if silent else "")
         )
     node = min(halted, key=lambda each: [rows[each].kind != kind for kind in _ASKED_FIRST] + [not rows[each].kind])
@@ -61,15 +67,15 @@ async def isolate(
         if not answer.pending:
             return Isolated(node, value_of(answer, "document"), answer.epoch)
         await asyncio.sleep(POLL_S)
-    raise OutcomeUnknown(f"the isolation has begun on {node}, and shard {shard} has not committed it yet")
+    raise OutcomeUnknown(f"the isolation has started on {node}, but shard {shard} has not committed it yet")
 
 
 async def _check_all_halted(place: Place, shard: int, index: int, rows: Mapping[str, Any], silent: Sequence[str]) -> None:
-    """Raise unless every replica has halted at this entry or an earlier one. Nodes before release 0.4 do not check that."""
+    """Raise unless every replica has halted at or before this entry. Nodes before release 0.4 do not check this themselves."""
     configuration = await ask_one(place, "GetShardConfiguration", shard_id=shard)
     for node in [member.node_id for member in configuration.members]:
         if node in silent:
-            message = f"{node} does not answer, and may have acknowledged the command. Isolation without it needs release 0.4"
+            message = f"{node} does not answer and may have acknowledged the command; isolating without it requires release 0.4"
             raise IsolationUnsafe(message, nodes=node)
         if node not in rows or rows[node].raft_index > index:
             raise CommandApplied(f"the replica of shard {shard} on {node} has not halted at entry {index}")

@@ -1,7 +1,7 @@
-"""Calls to the leader of a shard, when only some addresses of the cluster are known.
+"""A client for calls to a shard's leader, given only seed addresses of the cluster.
 
-Leaders change and nodes fail while an operator works. All calls here may be repeated. So a call follows the hints of
-NOT_LEADER, tries the other nodes when one does not answer, and gives up only when its time is over.
+Leaders change and nodes fail while an operator works. All calls here are safe to retry, so a call follows NOT_LEADER hints,
+fails over to other nodes when one does not respond, and gives up only at its deadline.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ PAUSE_S: Final = 0.1
 CALL_TIMEOUT_S: Final = 5.0
 CHECK_EVERY_S: Final = 1.0
 ELECTION_S: Final = 15.0
-"""An election takes seconds. A shard that has no leader for longer needs help."""
+"""An election takes seconds. A shard that is leaderless for longer than this needs an operator."""
 
 
 # lost quorums
 
 Lost = dict[str, Any]
-"""A shard's number under `shard`, and the nodes of its voters that are not alive under `missing`."""
+"""A shard's ID under the key `shard`, and the nodes of its dead voters under `missing`."""
 
 
 async def lost_quorums(addresses: Sequence[Place]) -> list[Lost]:
-    """Shards that have lost the majority of their voters, as the first node that answers sees them."""
+    """Return the shards that have lost their quorum, according to the first node that responds."""
     try:
         address = next(iter((await gateways(addresses)).values()))
         asked = (ask_one(address, method) for method in ("GetStatus", "ListNodes", "ListShards"))
@@ -49,18 +49,18 @@ async def lost_quorums(addresses: Sequence[Place]) -> list[Lost]:
 
 
 def way_out(missing: Sequence[str]) -> str:
-    """What an operator can do about missing nodes, and what it costs."""
+    """Describe an operator's options for missing nodes, and their consequences."""
     names = ", ".join(missing)
     return (
-        f"start {names} again and nothing is lost; if their disks are gone for good, go on without what only they had: "
+        f"restart {names} to recover without data loss; if their disks are lost, continue without the data that only they had: "
         f"moot shards recover --lost {','.join(missing)} --dry-run"
     )
 
 
 async def check_quorum(shard: int, addresses: Sequence[Place]) -> None:
-    """Raise CommandFailed if no majority of the shard's voters is alive: then it gets no leader, however long a command waits.
+    """Raise CommandFailed if the shard has lost its quorum, in which case waiting for a leader is pointless.
 
-    A node that was cut off from the others believes that of many shards. So all nodes that answer must agree.
+    A partitioned node reports quorum loss for many shards, so all responding nodes must agree.
     """
     told = [answer for answer in (await first_answers(addresses)).values() if not isinstance(answer, ClusterError)]
     if not told or not all(shard in status.shards_without_quorum for status in told):
@@ -68,19 +68,20 @@ async def check_quorum(shard: int, addresses: Sequence[Place]) -> None:
     missing: list[str] = next((each["missing"] for each in await lost_quorums(addresses) if each["shard"] == shard), [])
     raise _no_leader(
         f"shard {shard} has no leader: no majority of its voters is alive",
-        way_out(missing) if missing else "moot shards list shows who is missing",
+        way_out(missing) if missing else "moot shards list shows which nodes are missing",
     )
 
 
 def _no_leader(what: str, next_step: str) -> CommandFailed:
-    state = "nothing changes there until it has one"
+    state = "the shard accepts no changes until it has a leader"
     return CommandFailed(what, state=state, next_step=next_step, code=Exit.UNREACHABLE, reason="NO_LEADER")
 
 
 class ShardLeader:
-    """Calls to the leader of one shard, also while the leader changes.
+    """A client that calls the leader of one shard and follows leadership changes.
 
-    places: by node id, every known node. deadline: by time.monotonic().
+    places: the route to every known node, by ID.
+    deadline: when to give up, in terms of `time.monotonic()`.
     """
 
     def __init__(self, shard: int, places: dict[str, Place], deadline: float) -> None:
@@ -89,22 +90,22 @@ class ShardLeader:
         self._deadline = deadline
         self._address = next(iter(places.values()))
         self._hinted = ""
-        """The node that another node named as the leader, until it answers."""
+        """The node that was named in the last leader hint, until it responds."""
         self._unreached: dict[str, str] = {}
-        """Node id -> why it could not be reached, for nodes that were named as the leader."""
+        """The connection error of each hinted leader that was unreachable, by node ID."""
         self.trouble = ""
-        """Why the last attempt failed; empty if it succeeded."""
+        """Why the last attempt failed, or empty if it succeeded."""
         self._leads = False
-        """Whether the last answer named a leader."""
+        """Whether the last response named a leader."""
         self._checked = -math.inf
-        """When it was last checked whether the shard can have a leader."""
+        """When the shard's quorum was last checked."""
         self._leaderless_since = math.inf
-        """Since when no node knows a leader."""
+        """When nodes started to report that they know no leader."""
 
     async def attempt(self, method: str, **fields: Any) -> Any:
-        """The leader's answer to one call; None if the same call may succeed after a pause (`trouble` says why it failed).
+        """Make one attempt, and return the leader's response, or None if a retry may succeed (`trouble` has the reason).
 
-        Raises ClusterError for an error that a repetition does not change, CommandFailed if the shard gets no leader by itself.
+        Raises ClusterError for a non-retryable error, or CommandFailed if the shard cannot elect a leader without an operator.
         """
         if not self._leads:
             await self._check_leader()
@@ -117,15 +118,15 @@ class ShardLeader:
         except NotLeader as error:
             self._hinted = error.details.get("leader", "")
             self._leaderless_since = math.inf if self._hinted else min(self._leaderless_since, time.monotonic())
-            nobody = f"{self._address} does not lead shard {self.shard}, and nobody is known to"
-            self.trouble = self._unreached.get(self._hinted, f"{self._hinted} is said to lead" if self._hinted else nobody)
+            nobody = f"{self._address} does not lead shard {self.shard}, and no leader is known"
+            self.trouble = self._unreached.get(self._hinted, f"{self._hinted} reportedly leads" if self._hinted else nobody)
             said = error.details.get("leader_gateway_address", "")
             self._go_on(self._places.get(self._hinted) or (self._address.way.at(said) if said else None))
             return None
         except (Unavailable, OutcomeUnknown) as error:
             self.trouble = f"{self._address}: {error.message}"
             if self._hinted:
-                self.trouble = f"{self._hinted} is said to lead shard {self.shard} and cannot be reached at {self.trouble}"
+                self.trouble = f"{self._hinted} reportedly leads shard {self.shard} but cannot be reached at {self.trouble}"
                 self._unreached[self._hinted] = self.trouble
                 self._hinted = ""
             self._go_on(None)
@@ -139,35 +140,35 @@ class ShardLeader:
         return answer
 
     async def _check_leader(self) -> None:
-        """Raise CommandFailed if waiting for a leader is useless."""
+        """Raise CommandFailed if waiting for a leader is pointless."""
         now = time.monotonic()
         if now - self._leaderless_since >= ELECTION_S:
             raise _no_leader(
                 f"shard {self.shard} has had no leader for {ELECTION_S:.0f} s, although a majority of its voters is alive",
-                f"moot shards list --halted and moot shards show {self.shard} say why",
+                f"find the cause: moot shards list --halted; moot shards show {self.shard}",
             )
         if now - self._checked >= CHECK_EVERY_S:
             self._checked = now
             await check_quorum(self.shard, list(self._places.values()))
 
     async def ask(self, method: str, **fields: Any) -> Any:
-        """The leader's answer. Raises ClusterError, or CommandFailed if no leader has answered in time."""
+        """Return the leader's response, retrying as needed. Raises ClusterError, or CommandFailed at the deadline."""
         while True:
             answer = await self.attempt(method, **fields)
             if answer is not None:
                 return answer
             if time.monotonic() >= self._deadline:
                 raise CommandFailed(
-                    f"no leader of shard {self.shard} has answered in time; at last: {self.trouble}",
-                    state="what was asked may have been done",
-                    next_step=f"moot shards show {self.shard}; then send the same again",
+                    f"no leader of shard {self.shard} responded in time; last error: {self.trouble}",
+                    state="the request may have taken effect",
+                    next_step=f"moot shards show {self.shard}; then retry",
                     code=Exit.UNREACHABLE,
                     reason="NO_LEADER",
                 )
             await asyncio.sleep(PAUSE_S)
 
     def _go_on(self, hint: Place | None) -> None:
-        """Choose the next node to ask: the one that is said to lead, else the next in the list."""
+        """Select the next node to call: the hinted leader, or else the next node in the list."""
         if hint and hint != self._address:
             self._address = hint
             return

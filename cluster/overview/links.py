@@ -1,7 +1,7 @@
-"""What one document links to, what it has of that, and what the others show now: `moot doc links`.
+"""The logic of `moot doc links`, which compares the values that a document holds for its links with their current sources.
 
-The document's own code says what it links to, and the code of the others what they show. Both run here, on copies of their
-records.
+The document's code determines its links, and the sources' code determines their exports. Both run locally, on copies of the
+documents' checkpoints.
 """
 
 from __future__ import annotations
@@ -22,15 +22,17 @@ from cluster.overview.history import holder_among
 from cluster.shard.model.document import LiveDocument, decode_record
 
 SOURCES_AT_ONCE: Final = 16
-"""A document may link to thousands of others."""
+"""Limits concurrent fetches, because a document may link to thousands of others."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkStatus:
-    """One source of a document.
+    """The status of one link from a document to another document's export.
 
-    held: the value that the document has, as JSON; None if it has none. position: of the source, when it showed that.
-    why: empty if the source shows the same now, and can change it; else what keeps the document from having what is new.
+    held: the value that the document holds, as JSON, or None.
+    position: the source's position when it exported that value.
+    why: the reason why the document is not receiving current values. It is empty if the value is current and the source can
+    still change.
     """
 
     source: DocumentId
@@ -41,9 +43,9 @@ class LinkStatus:
 
 
 async def links_of(addresses: Sequence[Place], target: DocumentId) -> tuple[list[LinkStatus], list[str]]:
-    """Everything that a document links to, and why there is not more: errors of its functions that name the keys.
+    """Return the status of each of a document's links, and the errors of any link functions that failed to return their keys.
 
-    Raises UnknownDocument, and what `holder_of` raises.
+    Raises UnknownDocument, or any error from `holder_of`.
     """
     copies = _Copies(await gateways(addresses))
     live = await copies.get(target)
@@ -62,7 +64,7 @@ async def links_of(addresses: Sequence[Place], target: DocumentId) -> tuple[list
         held = received.value.decode() if received is not None and received.value else None
         position = None if received is None else Position(received.epoch, received.index)
         if misfit := links.misfit(link):
-            return LinkStatus(source, export, None, position, f"shows something that does not fit: {misfit}")
+            return LinkStatus(source, export, None, position, f"exports a value of the wrong type: {misfit}")
         async with free:
             why = await _why(copies, source, export, live, held)
         return LinkStatus(source, export, held, position, why)
@@ -73,16 +75,19 @@ async def links_of(addresses: Sequence[Place], target: DocumentId) -> tuple[list
 
 
 class _Copies:
-    """Documents as their leaders have them. places: how to reach each node."""
+    """Loads local copies of documents from their leaders.
+
+    places: the route to each node.
+    """
 
     def __init__(self, places: Mapping[str, Place]) -> None:
         self._places = places
         self._programs: dict[bytes, Program] = {}
-        """Code by its hash: most sources of a document have the same, and it can take seconds to compile."""
+        """A cache of code by hash. Most sources of a document share their code, which can take seconds to compile."""
         self._fetching = asyncio.Lock()
 
     async def get(self, document: DocumentId) -> LiveDocument:
-        """One that was never created is in epoch 0. Raises ClusterError."""
+        """Load a copy of a document. A document that was never created has epoch 0. Raises ClusterError."""
         ask = await holder_among(self._places, document)
         inspected = await ask("InspectDocument", document={"space": document.space, "key": document.key}, with_record=True)
         record = decode_record(inspected.record)
@@ -96,7 +101,7 @@ class _Copies:
 
 
 async def _why(copies: _Copies, source: DocumentId, export: str, target: LiveDocument, held: str | None) -> str:
-    """Why a document does not have what the source shows now, or will not get what is new; empty if neither is so."""
+    """Explain why a document's linked value is stale or will not be updated. Returns an empty string if neither applies."""
     try:
         live = await copies.get(source)
     except ClusterError as error:
@@ -106,10 +111,10 @@ async def _why(copies: _Copies, source: DocumentId, export: str, target: LiveDoc
     shown = live.instance.exported(export, Principal(f"document:{target.id}", "moot"))
     if shown is None:
         failures = live.instance.read_failures()
-        return f"fails: {failures[0].error.splitlines()[-1]}" if failures else "does not show this to the document"
+        return f"fails: {failures[0].error.splitlines()[-1]}" if failures else "does not export this to the document"
     if shown.decode() != held:
-        later = "but the document is frozen" if target.frozen else "which comes when the document is used"
+        later = "but the document is frozen" if target.frozen else "which arrives when the document is next used"
         if held is None and source.space != target.id.space:
             later += ", if the two spaces have a common owner or this one has none"
-        return f"has something newer, {later}"
+        return f"has a newer value, {later}"
     return "is frozen: this is its last value" if live.frozen else ""

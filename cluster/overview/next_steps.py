@@ -1,4 +1,4 @@
-"""What a person can do about an error."""
+"""The next step to suggest to a user for each error."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from cluster.errors import ClusterError, HandlerFailed, InvalidBundle, Permissio
 
 
 class Unreached(Unavailable):
-    """No node answered. next_step: what a person can do."""
+    """No node of the cluster responded.
+
+    next_step: the action to suggest to the user.
+    """
 
     def __init__(self, message: str, next_step: str) -> None:
         super().__init__(message)
@@ -16,66 +19,66 @@ class Unreached(Unavailable):
 
 
 NEXT_STEPS: Final = {
-    "UNKNOWN_SPACE": "deploy it: moot space deploy NAME FILE; deployed ones: moot space list",
-    "UNKNOWN_SHARD": "moot shards list shows what there is",
-    "UNKNOWN_NODE": "moot nodes shows what there is",
-    "INVALID_MOVE": "moot shards list shows who holds what, moot shards show SHARD what is under way",
+    "UNKNOWN_SPACE": "deploy it: moot space deploy NAME FILE; moot space list shows the deployed spaces",
+    "UNKNOWN_SHARD": "moot shards list shows the existing shards",
+    "UNKNOWN_NODE": "moot nodes shows the existing nodes",
+    "INVALID_MOVE": "moot shards list shows the placement, and moot shards show SHARD the changes in progress",
     "UNDER_MAINTENANCE": "wait, or end it when that node is back: moot node maintenance NODE --end",
-    "NODE_DOWN": "moot status; if it only looks so from there, --force begins nevertheless",
-    "NODE_ALIVE": "leave out who answers; for one that died just now, wait until all nodes of `moot nodes --why NODE` say dead",
-    "LOSS_INCOMPLETE": "start it, and nothing is lost; if it is gone for good too, name it: --lost",
-    "QUORUM_STANDS": "a node that is gone for good: moot node decommission NODE",
-    "NOT_HALTED": "moot shards list --halted shows what has",
+    "NODE_DOWN": "check moot status; if the node only appears to be down, pass --force",
+    "NODE_ALIVE": "omit live nodes; if one just died, wait until all nodes in `moot nodes --why NODE` report it as dead",
+    "LOSS_INCOMPLETE": "start it to avoid data loss; if it is permanently lost too, add it to --lost",
+    "QUORUM_STANDS": "to remove a permanently lost node: moot node decommission NODE",
+    "NOT_HALTED": "moot shards list --halted shows the halted replicas",
     "COMMAND_APPLIED": "moot status shows what the halted replicas need",
     "ISOLATION_UNSAFE": "start the nodes that do not answer; or accept the loss: --unsafe",
-    "NOTHING_SURVIVES": "start one of the nodes that hold it: moot shards list",
+    "NOTHING_SURVIVES": "start one of the nodes that have a replica: moot shards list",
     "UNKNOWN_DOCUMENT": "create it: moot doc create SPACE/KEY",
-    "UPLOAD_LOST": "upload the file again, and send its new name; the clients of this release do so by themselves",
+    "UPLOAD_LOST": "upload the file again and send the new reference; this release's clients do so automatically",
     "FILE_GONE": "upload the file again if you still have it",
     "UNKNOWN_BLOB": "moot doc read SPACE/KEY shows the hashes of the blobs that you may see",
     "UNKNOWN_ROUTE": "moot space schema NAME lists the paths",
     "UNKNOWN_CHANNEL": "moot space show NAME lists the channels",
     "INVALID_PAYLOAD": "moot space show NAME lists the parameters of each channel",
     "DOCUMENT_EXISTS": "read it: moot doc read SPACE/KEY",
-    "DOCUMENT_DELETED": "moot doc create SPACE/KEY makes a new one in a later epoch",
-    "DOCUMENT_FROZEN": "reads go on; moot status says why, and how to thaw it",
+    "DOCUMENT_DELETED": "moot doc create SPACE/KEY creates a new one in a later epoch",
+    "DOCUMENT_FROZEN": "reads still work; moot status shows the cause and how to thaw the document",
     "UNSUPPORTED_PYTHON": "run it on a supported Python; client commands, such as moot status, work on this one",
-    "BALANCE_EXHAUSTED": "an operator can pay for more: moot space fund SPACE STEPS",
+    "BALANCE_EXHAUSTED": "an operator can top up the balance: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "moot space explain CODE has an example",
-    "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, --dry-run what the patch would change",
-    "POSITION_MOVED": "look what happened since: moot doc log SPACE/KEY",
+    "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, and --dry-run previews the patch",
+    "POSITION_MOVED": "review the newer commands: moot doc log SPACE/KEY",
     "BUDGET_EXCEEDED": "moot space errors SPACE shows where the limit was reached",
     "HANDLER_FAILED": "moot space errors SPACE shows the traceback under this error id",
-    "PERMISSION_DENIED": "act as somebody else: --as agent@authority, or another --context",
-    "UNAUTHENTICATED": "a secure cluster wants a token: --context NAME, or on a machine with a node --node-data DIR; "
-    "a plain one believes --as agent@authority, from the same machine",
-    "TOKEN_EXPIRED": "connect again, with a new token",
-    "HISTORY_TRIMMED": "start later, or ask another node with --address",
-    "STORAGE_FULL": "make room on that node's disk; what was refused may then be sent again",
-    "OUTCOME_UNKNOWN": "read before you repeat it",
-    "DIRECTORY_IN_USE": "another process runs on this directory: stop it first",
+    "PERMISSION_DENIED": "use another principal: --as agent@authority, or another --context",
+    "UNAUTHENTICATED": "a secure cluster requires a token: --context NAME, or on a machine with a node --node-data DIR; "
+    "a plain cluster trusts --as agent@authority, from the same machine",
+    "TOKEN_EXPIRED": "reconnect with a new token",
+    "HISTORY_TRIMMED": "start at a later position, or try another node with --address",
+    "STORAGE_FULL": "free up disk space on that node, then retry",
+    "OUTCOME_UNKNOWN": "read the current state before you retry",
+    "DIRECTORY_IN_USE": "another process is using this directory: stop it first",
     "WRONG_CLUSTER": "give the node an empty data_dir, or the one that belongs to this cluster",
     "IDENTITY_FENCED": "start it under a new name, in an empty directory; if the old node is gone: moot node decommission",
     "NODE_REMOVED": "empty its data_dir and start it under a new name, with --join",
-    "INVITATION_INVALID": "ask for a new one, which any node of the cluster prints: moot node invite",
+    "INVITATION_INVALID": "create a new invitation on any node of the cluster: moot node invite",
     "CLOCK_SKEWED": "set the clock (NTP) and start it again",
-    "RELEASE_MISMATCH": "start a release that is nearer to that of the cluster: moot nodes shows it",
-    "LOG_LOST": "its shard's leader replaces that replica; moot shards list --halted shows how far that is",
-    "ARCHIVE_DAMAGED": "moot backup verify STORE names everything that is wrong",
-    "FOREIGN_ARCHIVE": "repeat the command without --archive; keep the archive, it can still be restored",
+    "RELEASE_MISMATCH": "start a release that is closer to the cluster's, which moot nodes shows",
+    "LOG_LOST": "its shard's leader replaces that replica; moot shards list --halted shows the progress",
+    "ARCHIVE_DAMAGED": "moot backup verify STORE lists all problems",
+    "FOREIGN_ARCHIVE": "repeat the command without --archive; keep the archive, which can still be restored",
     "STORAGE_DAMAGED": "keep the directory for repair; the other nodes have everything that was acknowledged",
-    "LEADER_OUT_OF_REACH": "send the same to one of `gateways`",
-    "STALE_CONFIGURATION": "read the shard's configuration again, then decide",
-    "STALE_REGISTRY": "read the list of nodes again, then decide",
-    "SEQUENCE_GAP": "send the session's commands again, in order, from `expected`",
+    "LEADER_OUT_OF_REACH": "retry on one of `gateways`",
+    "STALE_CONFIGURATION": "read the shard's configuration again before you retry",
+    "STALE_REGISTRY": "read the list of nodes again before you retry",
+    "SEQUENCE_GAP": "resend the session's commands in order, starting at `expected`",
     "ASK_CLOSED": "drop the answer",
     "NOT_ARMED": "nothing",
     "CONNECTION_UNCHANGED": "nothing",
     "KEY_REUSED": "use a new sequence or key for a new command",
     "POSITION_REWOUND": "read or watch again without a position",
-    "NO_REPLICA": "ask one of `holders`",
+    "NO_REPLICA": "retry on one of `holders`",
     "NODE_HOLDS": "wait until its replicas are on other nodes: moot node decommission NODE --status",
-    "INVALID_SPLIT": "moot shards show SHARD shows what is under way",
+    "INVALID_SPLIT": "moot shards show SHARD shows the changes in progress",
     "POISONED": "repair the document: moot doc repair SPACE/KEY --thaw",
     "APPLY_HALTED": "moot status shows the remedy",
     "CONFIGURATION_INVALID": "correct the setting: moot config show",
@@ -84,11 +87,11 @@ NEXT_STEPS: Final = {
 
 
 _NO_TOKEN: Final = ("plain_text", "missing", "header")
-"""Causes of Unauthenticated for callers who have shown no token."""
+"""The causes of Unauthenticated for callers that presented no token."""
 
 
 def next_step(error: ClusterError) -> str:
-    """What a person can do about an error; empty if its message says it."""
+    """Return the next step to suggest for an error, or an empty string if its message already includes one."""
     own = getattr(error, "next_step", None)
     if isinstance(own, str):
         return own
@@ -102,5 +105,5 @@ def next_step(error: ClusterError) -> str:
         first = error.details.get("first", "")
         return NEXT_STEPS[error.reason].replace("CODE", first) if first else ""
     if error.retryable and error.reason not in NEXT_STEPS:
-        return "send the same again" + (f" after {error.retry_after_ms} ms" if error.retry_after_ms else "")
+        return "retry the request" + (f" after {error.retry_after_ms} ms" if error.retry_after_ms else "")
     return NEXT_STEPS.get(error.reason, "")

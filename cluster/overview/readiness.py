@@ -13,9 +13,9 @@ from cluster.overview.words import counted
 
 
 async def is_healthy(addresses: Sequence[Place]) -> str:
-    """The first problem that is found; empty if every node answers and reports a healthy cluster with all nodes alive.
+    """Return the first problem found, or an empty string if every node reports a healthy cluster with all nodes alive.
 
-    It stops at the first problem, because it is called again and again while nodes start, and answers slow them down.
+    It stops at the first problem because it is polled while nodes start, and each request slows them down.
     """
 
     async def one(address: Place) -> str:
@@ -29,11 +29,11 @@ async def is_healthy(addresses: Sequence[Place]) -> str:
         if status.nodes_alive < status.nodes_total:
             return f"{status.node_id} sees {status.nodes_alive} of {counted(status.nodes_total, 'node')}"
         for lagging in status.replicas_lagging:
-            return f"{lagging.node_id} lacks entries of shard {lagging.shard_id}, which {status.node_id} leads"
+            return f"{lagging.node_id} lags on shard {lagging.shard_id}, which {status.node_id} leads"
         for problem in status.peer_problems:
-            return f"{status.node_id} and {problem.node_id} do not understand each other: {problem.why}"
+            return f"{status.node_id} and {problem.node_id} cannot communicate: {problem.why}"
         if not status.healthy and not status.shards_leaderless and not status.shards_under_replicated:
-            return f"{status.node_id} has not learned yet what the cluster decided"
+            return f"{status.node_id} has not received the cluster metadata yet"
         if not status.healthy:
             return f"{status.node_id} sees shards {list(status.shards_leaderless)} without a leader"
         if status.shard_map_version < 1:
@@ -48,9 +48,10 @@ async def is_healthy(addresses: Sequence[Place]) -> str:
 
 
 async def wait_healthy(addresses: Sequence[Place], timeout_s: float, *, dead: Callable[[], str]) -> None:
-    """Wait until the cluster is healthy. Raises CommandFailed when the time is up.
+    """Wait until the cluster is healthy. Raises CommandFailed on timeout.
 
-    dead: says why waiting is useless (a node has exited), or nothing. Raises CommandFailed then, too.
+    dead: returns a reason to stop waiting, such as a node that has exited, or an empty string. A reason also raises
+    CommandFailed.
     """
     deadline = time.monotonic() + timeout_s
     while True:
@@ -58,15 +59,19 @@ async def wait_healthy(addresses: Sequence[Place], timeout_s: float, *, dead: Ca
         end = dead()
         if end:
             raise CommandFailed(
-                end, state="other nodes go on", next_step="read its log", code=Exit.OPERATOR, reason="NODE_EXITED"
+                end,
+                state="the other nodes are still running",
+                next_step="read its log",
+                code=Exit.OPERATOR,
+                reason="NODE_EXITED",
             )
         if not trouble:
             return
         if time.monotonic() >= deadline:
             raise CommandFailed(
                 f"not healthy within {timeout_s:.0f} s: {trouble}",
-                state="the nodes go on",
-                next_step="moot status shows more; each node says why in its node.log",
+                state="the nodes are still running",
+                next_step="check each node's node.log, or run moot status",
                 reason="NOT_HEALTHY",
             )
         await asyncio.sleep(0.1)

@@ -1,7 +1,7 @@
-"""The procedure of `moot shards recover`: surveys the nodes, makes the plan, and carries it out in rounds.
+"""The procedure behind `moot shards recover`: surveys the nodes, plans the recovery, and executes the plan in rounds.
 
 `cluster.placement.recovery` explains the steps and their order. Each round does what the plan allows and then plans again, so
-after an interruption the same command continues.
+rerunning the same command resumes an interrupted recovery.
 """
 
 from __future__ import annotations
@@ -43,17 +43,21 @@ from cluster.restore.survivors import ArchiveSource
 
 STEP_TIMEOUT_S: Final = 60.0
 SURVEY_TIMEOUT_S: Final = 20.0
-"""A survivor reads all entries that it has not applied."""
+"""Generous, because a survivor reads all of its unapplied entries."""
 AT_ONCE_MAX: Final = 32
-"""How many shards are recovered concurrently."""
+"""The maximum number of shards that are recovered concurrently."""
 IDLE_ROUNDS_MAX: Final = 10
-"""The command gives up after so many rounds in a row that have changed nothing."""
+"""The command gives up after this many consecutive rounds without progress."""
 PAUSE_S: Final = 0.5
 RELEASES_WITHOUT_CEILINGS: Final = ("0.1.", "0.2.", "0.3.")
 
 
 class RecoveryInterrupted(Exception):
-    """A recovery has begun and is not complete. state: what that means for the cluster. reason: that of the cause."""
+    """A recovery from quorum loss started but did not complete.
+
+    state: a description of the state in which this leaves the cluster.
+    reason: the reason code of the underlying error.
+    """
 
     def __init__(self, message: str, state: str, reason: str) -> None:
         super().__init__(message)
@@ -63,12 +67,16 @@ class RecoveryInterrupted(Exception):
 
 
 class Recovery:
-    """One run of the command.
+    """One run of `moot shards recover`, which plans and executes a recovery from quorum loss.
 
-    only: the shards to recover; empty for all that need it. open_archive: returns the archive of a cluster, by its id; None if
-    the archive is not to be used. archives: whether the cluster has an archive and no survivor objects to it, after `plan`.
-    lost_erasures: those that the archive has notes of and the plan does not keep. problems: what is wrong with
-    objects of the archive, by their names. files_unarchived: see `Lacks`.
+    only: the shards to recover, or empty for all that need it.
+    open_archive: opens a cluster's archive, given the cluster ID. None disables the use of the archive.
+
+    `plan` sets these attributes:
+    archives: whether the cluster has an archive that no survivor has stopped using.
+    lost_erasures: the erasures that the archive records but the plan does not preserve.
+    problems: the problem with each unusable archive object, by name.
+    files_unarchived: see `Lacks`.
     """
 
     def __init__(
@@ -83,22 +91,22 @@ class Recovery:
         self._only = only
         self._open_archive = open_archive
         self._survivors: dict[str, Place] = {}
-        """By node id, the nodes that answered and are not lost."""
+        """The nodes that responded and are not lost, by ID."""
         self._barring: set[str] = set()
-        """Those that this run has told to bar the lost nodes."""
+        """The survivors on which this run has fenced the lost nodes."""
         self._begun: frozenset[ShardId] = frozenset()
-        """The shards of this run's earlier plans. It is done only when they all serve, also if `only` does not name them."""
+        """The shards in this run's earlier plans. The run is complete only when all of them serve, even those not in `only`."""
         self._source: ArchiveSource | None = None
         self._checked: dict[ShardId, object] = {}
-        """By shard, the load whose objects were read last (`_identities`)."""
+        """For each shard, the identity of the load whose objects were last verified (`_identities`)."""
         self._bundles: frozenset[bytes] = frozenset()
-        """The code that the archive has."""
+        """The code that the archive contains."""
         self._installed: dict[str, frozenset[bytes]] = {}
-        """By node, the archived code that it is known to have. Nodes before release 0.4 cannot be sent any, and are absent."""
+        """The archived code that each node is known to have. Nodes before release 0.4 cannot receive code and are omitted."""
         self._verified: set[tuple[NodeId, ShardId]] = set()
-        """The replicas that this run has read in full, and found sound."""
+        """The replicas that this run has read in full and found intact."""
         self._given_up: frozenset[DocumentId] = frozenset()
-        """The documents whose unreadable packs the first plan has named."""
+        """The documents that the first plan reported as lost because their packs are unreadable."""
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
         self.lost_erasures: list[ErasedName] = []
@@ -106,15 +114,16 @@ class Recovery:
         self.files_unarchived = 0
 
     async def plan(self, *, skip_unreadable: bool = False, read_files: bool = True) -> RecoveryPlan:
-        """Make the plan, and read everything that it needs from survivors and the archive. This erases and bars nothing.
+        """Build the plan, and read everything that it needs from the survivors and the archive. Nothing is erased or fenced.
 
-        skip_unreadable: give up the entries and documents that unreadable objects may have. read_files: whether large files
-        are read, or only listed.
-        Raises what `plan_recovery` raises, ArchiveDamaged, ForeignArchive and Unavailable.
+        skip_unreadable: accept the loss of the entries and documents that unreadable objects may contain.
+        read_files: whether large files are read, or only listed.
+
+        Raises ArchiveDamaged, ForeignArchive, Unavailable, or any error from `plan_recovery`.
         """
         surveys = await self._survey()
         if not self._survivors:
-            return plan_recovery(surveys, self._lost)  # it raises the error that applies
+            return plan_recovery(surveys, self._lost)  # raises the applicable error
         statuses = await asyncio.gather(*[ask_one(place, "GetStatus") for place in self._survivors.values()])
         status = statuses[0]
         objections = {each.node_id: each.archive.ended for each in statuses if each.archive.ended}
@@ -123,7 +132,7 @@ class Recovery:
             check_objections(objections)
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
-            # Before the planner, whose refusals may advise giving up a survivor for the archive.
+            # This must precede planning, whose errors may advise discarding a survivor in favor of the archive.
             await self._check_provenance(self._source.provenance, surveys)
         plan, source = await self._settled_plan(surveys), self._source
         if source is None:
@@ -153,9 +162,9 @@ class Recovery:
         provenance.check({each.node_id: evidence_of(each.evidence) for each in answers})
 
     async def _check_new_loads(self, source: ArchiveSource, plan: RecoveryPlan) -> bool:
-        """Read what a later plan loads and no earlier one did. Returns False if that calls for another plan.
+        """Verify the objects that this plan loads and no earlier plan did. Returns False if a new plan is needed.
 
-        Raises ArchiveDamaged if it would lose more than the operator was told.
+        Raises ArchiveDamaged if the plan would lose more data than the operator accepted.
         """
         loads = loads_of(source, plan)
         identities = _identities(plan, loads)
@@ -178,7 +187,7 @@ class Recovery:
     async def _survey(self) -> list[Survey]:
         places = await gateways(self._addresses)
         surveys = await self._surveys_of(places)
-        for survey in surveys:  # it grows: the node that was reached first may not know the newest nodes
+        for survey in surveys:  # the list grows, because the first node reached may not know the newest nodes
             if survey.peers.difference(places, self._lost, survey.barred):
                 more = {node: place for node, place in (await gateways([places[survey.node]])).items() if node not in places}
                 places |= more
@@ -189,7 +198,7 @@ class Recovery:
         return surveys
 
     async def _surveys_of(self, places: dict[str, Place]) -> list[Survey]:
-        """A lost node is not waited for."""
+        """Survey these nodes, using a short timeout for the lost ones."""
         ask = partial(ask_all, method="SurveyReplicas", lost=sorted(self._lost))
         lost = {node: place for node, place in places.items() if node in self._lost}
         others = {node: place for node, place in places.items() if node not in lost}
@@ -201,8 +210,9 @@ class Recovery:
         return list(surveys.values())
 
     async def _settled_plan(self, surveys: Sequence[Survey], line: int = 0) -> RecoveryPlan:
-        """The plan for these surveys, or for later ones: it waits for recovered shards to split and to elect their leaders,
-        and plans again if a source turns out to be damaged.
+        """Return a stable plan, repeating the survey if necessary.
+
+        This waits for recovered shards to split and elect leaders, and plans again if a source turns out to be corrupt.
         """
         for _ in range(IDLE_ROUNDS_MAX):
             with suppress(StaleConfiguration):
@@ -212,8 +222,9 @@ class Recovery:
         return await self._verified_plan(surveys, line)
 
     async def _verified_plan(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
-        """The plan, once each survivor that takes the place of another copy has been read in full. A survey reports only the
-        damage that is known. Raises StaleConfiguration if there is more.
+        """Return the plan after fully reading each survivor that displaces another copy.
+
+        A survey reports only known corruption. Raises StaleConfiguration if the read finds more.
         """
         plan, room = self._planned(surveys, line), asyncio.Semaphore(AT_ONCE_MAX)
         able = {survey.node for survey in surveys if survey.ceilings is not None}
@@ -230,7 +241,7 @@ class Recovery:
         return plan
 
     async def _verify(self, node: NodeId, shard: ShardId) -> str:
-        """Have a node read its replica. Returns what is wrong with it; empty if nothing is."""
+        """Have a node verify its replica. Returns the problem, or an empty string if the replica is intact."""
         after = b""
         while True:
             part = await ask_one(
@@ -244,13 +255,13 @@ class Recovery:
 
     def _planned(self, surveys: Sequence[Survey], line: int) -> RecoveryPlan:
         archived = () if self._source is None else self._source.histories
-        # A line that has not begun is among no histories, but its number is taken.
+        # A lineage that has not started appears in no history, but its number is already taken.
         taken = 0 if self._source is None else self._source.highest_line
         wall_ms = max(self._addresses[0].way.wall_ms(), 1000 * (taken + 1) if taken else 0)
         return plan_recovery(surveys, self._lost, self._only, archived, wall_ms, line, self._begun)
 
     async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:
-        """Carry out the plan to which the operator has agreed. Returns what was done.
+        """Execute the plan that the operator approved, and return what was done.
 
         Raises RecoveryInterrupted, or a ClusterError if nothing has changed.
         """
@@ -260,7 +271,7 @@ class Recovery:
         except ClusterError as error:
             if not (agreed.barred or self._barring):
                 raise
-            state = "the recovery stands half way, and the lost nodes cannot come back any more"
+            state = "the recovery is partially complete, and the lost nodes can no longer rejoin"
             raise RecoveryInterrupted(error.message, state, error.reason) from None
 
     async def _run_rounds(self, agreed: RecoveryPlan, reason: str) -> RecoveryPlan:
@@ -283,21 +294,22 @@ class Recovery:
             plan.check_within(agreed)
             idle = idle + 1 if _state_of(plan) == _state_of(before) else 0
         lacking = numbers([each.shard for each in plan.shards])
-        raise RecoveryInterrupted(f"shards still lack their majority: {lacking}", "the others go on", "NOT_DONE")
+        raise RecoveryInterrupted(f"still without a quorum: {lacking}", "the other shards are available", "NOT_DONE")
 
     async def _bar(self, lost: Sequence[NodeId], plan: RecoveryPlan) -> None:
-        """Have every node check the plan against its disk, and bar the lost nodes. Nodes that join during the recovery must bar
-        them too, or they would count as unsurveyed.
+        """Have every survivor check the plan against its disk and fence the lost nodes.
+
+        Nodes that join during the recovery must fence them too, or they would count as unsurveyed.
         """
         continuations = [continuation_fields(each) for each in plan.shards]
         for name, address in self._survivors.items():
             await ask_one(address, "BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, continuations=continuations, has_plan=True)
             if name not in self._barring:
-                self._on_step(f"{name} takes nothing from them any more")
+                self._on_step(f"{name} has fenced the lost nodes")
                 self._barring.add(name)
 
     async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
-        """Returns the shards that have a quorum now."""
+        """Execute one round of the plan, and return the shards that regained a quorum."""
         if self._source is not None and not await self._check_new_loads(self._source, plan):
             return ()
         shards = plan.next_shards
@@ -311,15 +323,17 @@ class Recovery:
             return ()
         if not shards or shards[0].shard != SYSTEM_SHARD:  # the system shard can record its own recovery only afterwards
             fields = record_fields(replace(plan, shards=shards), reason)
-            await self._step(next(iter(self._survivors.values())), "RecordRecovery", "the cluster has removed them", **fields)
-            # The record has committed all earlier entries of the system shard. One of them may put a split into the map.
+            await self._step(next(iter(self._survivors.values())), "RecordRecovery", "the lost nodes are removed", **fields)
+            # Recording commits all earlier entries of the system shard, one of which may add a split to the shard map.
             if shards and _ranges_of(await self._settled_plan(await self._survey(), plan.line)) != _ranges_of(plan):
                 return ()
         await self._recover(shards)
         return shards
 
     async def _send_code(self, archive: Archive, node: str) -> None:
-        """Give a node the archived code that it lacks. Its shards could never continue if the archive were lost before that."""
+        """Send a node the archived code that it is missing, without which its shards could never resume if the archive were
+        lost.
+        """
         if unsure := self._bundles - self._installed[node]:
             ask = partial(ask_one, self._survivors[node], timeout_s=STEP_TIMEOUT_S)
             held = (await ask("SurveyReplicas", lost=sorted(self._lost), codes=sorted(unsure))).codes
@@ -346,7 +360,7 @@ class Recovery:
 
         async def one(each: ShardRecovery) -> None:
             async with room:
-                what = f"shard {each.shard} goes on from {each.source}"
+                what = f"shard {each.shard} continues from {each.source}"
                 await self._step(self._survivors[each.source], "RecoverShard", what, recovery=fields_of(each))
 
         await asyncio.gather(*[one(each) for each in shards if each.origin is Origin.SURVIVOR])
@@ -357,19 +371,20 @@ class Recovery:
 
 
 def _identities(plan: RecoveryPlan, loads: Sequence[Load]) -> dict[ShardId, object]:
-    """By shard, all that decides which objects its load needs, and what their loss means."""
+    """Return, for each shard, the inputs that determine which objects its load needs and what losing them means."""
     orders = {each.shard: (each.start, each.end, each.has_replica) for each in plan.shards}
     return {each.shard: (orders[each.shard], each.source) for each in loads}
 
 
 async def _check_is_old(node: str, place: Place) -> None:
-    """Raise InvalidRequest unless a node's own release explains why its survey has no fields of release 0.4. A gateway of an
-    older release drops those, and a damaged replica then looks like a sound one.
+    """Raise InvalidRequest unless a node's own release explains why its survey has none of the fields added in release 0.4.
+
+    A gateway on an older release drops those fields, which makes a corrupt replica look intact.
     """
     status = await ask_one(place, "GetStatus")
     if not status.version.startswith(RELEASES_WITHOUT_CEILINGS):
         raise InvalidRequest(
-            f"{node} is reached through {place.address}, whose older release drops a part of its survey. Pass --address with "
+            f"{node} is reached through {place.address}, whose older release drops part of its survey. Pass --address with "
             f"{node} or another node of release 0.4, and with no older one"
         )
 

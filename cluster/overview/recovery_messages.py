@@ -33,7 +33,7 @@ Fields = dict[str, Any]
 
 
 def survey_of(answer: Any) -> Survey:
-    """The survey in an answer of AdminService.SurveyReplicas."""
+    """Convert a response of AdminService.SurveyReplicas to a `Survey`."""
     told = answer.ceilings
     return Survey(
         NodeId(answer.node_id),
@@ -96,12 +96,12 @@ def _replica(each: Any) -> SurvivingReplica:
 
 
 def question_fields(archive_id: bytes, ends: Mapping[ShardId, LogIndex]) -> Fields:
-    """The message ArchiveQuestion."""
+    """Return the fields of an ArchiveQuestion message."""
     return {"archive_id": archive_id, "ends": [{"shard_id": shard, "index": index} for shard, index in ends.items()]}
 
 
 def evidence_of(told: Any) -> Evidence:
-    """The evidence in a message ArchiveEvidence."""
+    """Convert an ArchiveEvidence message to `Evidence`."""
     directories = {NodeId(each.node_id): each.directory_id for each in told.directories}
     return Evidence(told.shipped, told.refuted, told.knows_other_history, directories, tuple(map(_log_evidence, told.logs)))
 
@@ -112,7 +112,7 @@ def _log_evidence(log: Any) -> LogEvidence:
 
 
 def fields_of(each: ShardRecovery) -> Fields:
-    """The message ShardRecovery."""
+    """Return the fields of a ShardRecovery message."""
     return {
         "shard_id": each.shard,
         "source": each.source,
@@ -128,7 +128,7 @@ def fields_of(each: ShardRecovery) -> Fields:
 
 
 def continuation_fields(order: ShardRecovery) -> Fields:
-    """The message Continuation."""
+    """Return the fields of a Continuation message."""
     return {
         "shard_id": order.shard,
         "hash_begin": order.start,
@@ -142,7 +142,7 @@ def continuation_fields(order: ShardRecovery) -> Fields:
 
 
 def record_fields(plan: RecoveryPlan, reason: str) -> Fields:
-    """The request of RecordRecovery."""
+    """Return the fields of a RecordRecovery request."""
     return {
         "lost": plan.lost,
         "reason": reason,
@@ -155,7 +155,7 @@ def record_fields(plan: RecoveryPlan, reason: str) -> Fields:
 
 
 def code_fields(bundle: bytes) -> Iterator[Fields]:
-    """The requests of AdminService.InstallCode that give a node this bundle."""
+    """Yield the AdminService.InstallCode requests that install this bundle on a node."""
     *earlier, last = [bundle[at : at + PORTION_BYTES] for at in range(0, len(bundle), PORTION_BYTES)]
     yield from ({"part": part} for part in earlier)
     yield {"part": last, "earlier_parts": [bundle_hash(part) for part in earlier]}
@@ -167,10 +167,12 @@ def loading_calls(
     missing: RestoreSource | list[LogSegment] | None,
     isolations: Sequence[Isolation] = (),
 ) -> Iterator[tuple[str, Fields]]:
-    """The calls that give the source of a shard what it lacks. missing: None for a shard that begins empty.
-    isolations: those that the entries of a past must carry.
+    """Yield the calls that load the missing data onto a shard's source node.
 
-    Raises ArchiveDamaged and Unavailable.
+    missing: None for a shard that starts empty.
+    isolations: the isolations that the entries of a `RestoreSource` must carry.
+
+    Raises ArchiveDamaged or Unavailable.
     """
     if archive is None or missing is None:
         yield "InstallArchived", {**_installing(order), "first": True, "base": {}}
@@ -191,7 +193,7 @@ def loading_calls(
 
 
 def _needs_staging(order: ShardRecovery) -> bool:
-    """Whether a base takes the place of a survivor's documents, which may be newer than the base without its entries."""
+    """Return whether a base replaces a survivor's documents, which may be newer than the base without its log entries."""
     return order.has_replica
 
 
@@ -217,7 +219,10 @@ def _appending(
     *,
     forks: bool = True,
 ) -> Iterator[tuple[str, Fields]]:
-    """forks: whether the source lacks the forks among these entries. The archive has empty entries in their places."""
+    """Yield the AppendArchived calls for these log segments.
+
+    forks: whether the source is missing the lineage forks among these entries. The archive has empty entries in their place.
+    """
     lines = dict(zip(lineage.forks, lineage.numbers, strict=True)) if forks else {}
     for run in portions(archive, segments, lines):
         fork = lineage.until(run.first_index - 1).fork if forks else lineage.fork

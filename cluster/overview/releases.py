@@ -1,4 +1,4 @@
-"""Which releases and Python versions the nodes of a cluster have, and so how far an upgrade is."""
+"""Determines which Moot and Python versions the nodes of a cluster run, to show the progress of a rolling upgrade."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from cluster.errors import ClusterError, PermissionDenied, RejectedError
 from cluster.overview.calls import Place, ask_one
 
 AMBIGUOUS: Final = "0.1.0"
-"""Nodes of 0.2.0 say this of themselves, too."""
+"""Nodes of release 0.2.0 also report this version."""
 MISREPORTED: Final = {"0.3.0.dev0": "0.3.0"}
 """Releases that shipped with a development version number, by the number that their nodes report."""
 
 
 async def release_of(place: Place, told: str) -> str:
-    """The release of the node at a place. told: what it says.
+    """Return the actual release of a node that reports the version `told`.
 
-    Its peers know 0.2.0 by the version of its protocol, but only peers of a later release could say so, and there may be none.
-    So the node is asked for something that 0.1.0 does not know.
+    Only peers on a later release could identify 0.2.0 by its protocol version, and there may be none. The node is therefore
+    probed with a call that 0.1.0 does not support.
     """
     if told != AMBIGUOUS:
         return release_heard(told)
@@ -35,17 +35,20 @@ async def release_of(place: Place, told: str) -> str:
 
 
 def release_heard(told: str) -> str:
-    """The release of a node that cannot be asked. told: what others have heard of it."""
+    """Return the release of a node that cannot be probed, from the version `told` that other nodes report for it."""
     return "0.1.0 or 0.2.0" if told == AMBIGUOUS else MISREPORTED.get(told, told)
 
 
 def mixture(releases: Iterable[str | None]) -> str:
-    """How many nodes have which release, for people; empty if there is only one. releases: of each node, None if not known."""
+    """Describe how many nodes run each release, or return an empty string if all run the same one.
+
+    releases: the release of each node, or None if it is unknown.
+    """
     return _summary("release", list(releases))
 
 
 def python_mixture(versions: Iterable[str | None]) -> str:
-    """Like `mixture`, for the minor versions of Python. versions: the full version of each node, None if not known."""
+    """Like `mixture`, for minor versions of Python. `versions` has each node's full version, or None if it is unknown."""
     return _summary("Python", [".".join(version.split(".")[:2]) if version else None for version in versions])
 
 

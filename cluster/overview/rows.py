@@ -1,7 +1,7 @@
-"""Answers of nodes as `--json` and the dashboard show them.
+"""Converts admin responses to the JSON rows that `--json` and the dashboard show.
 
-A row has the fields of its message under their names in admin.proto, so a field that is added there is shown without more ado.
-Programs rely on the keys: the tables here keep those that are not as the message has them.
+A row has its message's fields under their names in admin.proto, so a new field appears automatically. Programs depend on the
+keys, so the tables in this module preserve those that differ from the message.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ KEYS: Final = {
     "TransferLeaderResponse.from_node": "from",
     "TransferLeaderResponse.to_node": "to",
 }
-"""Fields that have another name in a row. One that is written without its message has it in all messages."""
+"""The fields that have a different name in a row. An entry without a message name applies to all messages."""
 
 NULL_IF_EMPTY: Final = {
     "ArchiveProgress": ("trouble", "ended"),
@@ -49,7 +49,7 @@ LEFT_OUT: Final = {
 
 
 def row_of(message: Any) -> Row:
-    """A message of admin.proto as JSON. For the values see `value_of`."""
+    """Convert an admin.proto message to JSON. See `value_of` for the values."""
     kind = message.DESCRIPTOR
     return {
         KEYS.get(f"{kind.name}.{field.name}") or KEYS.get(field.name, field.name): value_of(message, field.name)
@@ -59,14 +59,14 @@ def row_of(message: Any) -> Row:
 
 
 def rows_of(messages: Iterable[Any]) -> list[Row]:
-    """The same of several."""
+    """Convert several messages to JSON."""
     return [row_of(message) for message in messages]
 
 
 def value_of(message: Any, name: str) -> Any:
-    """One field as JSON: bytes in hexadecimal, NODE_STATE_ALIVE as "alive", a document as "chat/lobby", a position as "1.42".
+    """Convert one field to JSON: bytes to hex, NODE_STATE_ALIVE to "alive", a document to "chat/lobby", a position to "1.42".
 
-    None for a message or an optional field that is not set. A position that is not set is "0.0".
+    An unset message or optional field becomes None, except that an unset position becomes "0.0".
     """
     field, value = message.DESCRIPTOR.fields_by_name[name], getattr(message, name)
     inner = field.message_type

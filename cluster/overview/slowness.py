@@ -1,4 +1,4 @@
-"""Why answers are slow: whose work takes the time of the nodes, of what they tell about the last 30 seconds."""
+"""Attributes high latency to documents, principals and spaces, using the nodes' statistics for the last 30 seconds."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from cluster.overview.rows import row_of
 from cluster.overview.words import duration
 
 SLOW_MS: Final = 500
-"""If more than 1 % of a node's clients wait longer, its answers are slow."""
+"""A node is slow if its p99 latency reaches this."""
 BUSY: Final = 0.5
-"""Of its time a node works on something, when that is why clients wait. Else they wait for a disk, an election or a network."""
+"""The utilization from which a node's load explains high latency. Below it, the cause is a disk, an election or the network."""
 IDLE: Final = 0.25
-"""A node that works less is surely not why. Between this and BUSY a flood may just have begun."""
+"""The utilization below which load is certainly not the cause. Between this and `BUSY`, a burst may have just started."""
 MAIN: Final = 0.3
-"""A document, principal or space that takes so much of the time is named."""
+"""The share of the busy time from which a document, principal or space is named as the cause."""
 NAMED: Final = ("shards", "spaces", "principals")
 LONG_MS: Final = 500
-"""A piece of work that takes longer is named also if few clients waited for it."""
+"""A single operation that takes this long is reported even if it delayed few clients."""
 
 
 def slowness_row(answer: Any) -> dict[str, Any] | None:
-    """What a node says of its last seconds, for --json; None if its release says nothing. answer: that of GetStatus."""
+    """Extract a node's recent statistics from its GetStatus response. Returns None if its release does not report them."""
     if not answer.HasField("recent_work"):
         return None
     work = answer.recent_work
@@ -42,39 +42,39 @@ def _spent_row(spent: Any) -> dict[str, Any]:
 
 
 def slow_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
-    """What is wrong and what to do, if clients wait because nodes are busy. rows: of all nodes that tell."""
+    """Return a message and a next step if latency is high because nodes are busy. `rows` covers all reporting nodes."""
     slow = [row for row in rows if (row["p99_ms"] or 0) >= SLOW_MS]
     busy = [row for row in rows if row["busy_ms"] >= BUSY * row["window_ms"] > 0]
     if not slow or not busy:
         return None
-    text = f"answers are slow: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}"
+    text = f"latency is high: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}"
     busy = [row for row in slow if row in busy] or busy
     whose = "their time" if busy == slow else f"the time of {_nodes(busy)}"
     total_ms = sum(row["busy_ms"] for row in busy)
     if not any(row["documents"] for row in busy):
-        return text, "operators see in moot status whose work that is"
+        return text, "an operator can see the source of the load in moot status"
     for kind, told in (("documents", _document), ("principals", _principal), ("spaces", _space)):
         name, spent_ms = _most(busy, kind)
         if spent_ms >= MAIN * total_ms:
             what, next_step = told(name, busy)
             return f"{text}; {min(100, round(100 * spent_ms / total_ms))} % of {whose} goes to {what}", next_step
     return (
-        f"{text}; no document, space or user takes much of {whose}",
+        f"{text}; no single document, space or user dominates {whose}",
         "add nodes, or see which shards are busy: moot shards why",
     )
 
 
 def waiting_answers(rows: Sequence[dict[str, Any]]) -> tuple[str, str] | None:
-    """The same if clients wait although no node is busy for long."""
+    """Return a message and a next step if latency is high although no node has been busy for long."""
     slow = [row for row in rows if (row["p99_ms"] or 0) >= SLOW_MS]
     if not slow or any(row["busy_ms"] > IDLE * row["window_ms"] for row in rows) or any(long_work(rows)):
         return None
-    text = f"answers were slow: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}; no node was busy for long"
-    return text, "see whether they waited for a short flood, a disk, the network or an election: moot top"
+    text = f"latency was high: p99 {duration(max(row['p99_ms'] for row in slow))} on {_nodes(slow)}; no node was busy for long"
+    return text, "check for a short burst of load, a slow disk, network problems or an election: moot top"
 
 
 def long_work(rows: Sequence[dict[str, Any]]) -> Iterator[tuple[str, str]]:
-    """Single pieces of work for which a node let everybody else wait."""
+    """Yield a message and a next step for each single operation that blocked a node."""
     by_what: dict[tuple[str | None, str | None, bool], list[dict[str, Any]]] = {}
     for row in rows:
         longest = row["longest"]
@@ -83,11 +83,11 @@ def long_work(rows: Sequence[dict[str, Any]]) -> Iterator[tuple[str, str]]:
     for (name, principal, reads), where in by_what.items():
         took = duration(max(row["longest"]["ms"] for row in where))
         if name is None:
-            yield f"{_nodes(where)} served nobody else for {took}", "operators see in moot status what it was"
+            yield f"{_nodes(where)} stalled for {took}", "an operator can see the cause in moot status"
             continue
-        whose = principal or "several"
-        what = f"a read of {whose} from" if reads else f"a message of {whose} to"
-        yield f"{_nodes(where)} served nobody else for {took}: {what} {name}", _bound(name, reads)
+        whose = principal or "several principals"
+        what = f"a read by {whose} of" if reads else f"a message from {whose} to"
+        yield f"{_nodes(where)} stalled for {took}: {what} {name}", _bound(name, reads)
 
 
 def _nodes(rows: Sequence[dict[str, Any]]) -> str:
@@ -109,22 +109,22 @@ def _document(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
 
 def _principal(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
     space, _ = _most(rows, "spaces")
-    return f"what {name} sends and reads", f"see what it uses: moot space usage {space}"
+    return f"the requests of {name}", f"check its usage: moot space usage {space}"
 
 
 def _space(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
-    return f"the space {name}", f"see who uses it: moot space usage {name}"
+    return f"the space {name}", f"check its usage: moot space usage {name}"
 
 
 def _by(principal: str | None, reads: bool) -> str:
     if principal is None:
-        return ", read by several" if reads else ", sent by several"
+        return ", read by several principals" if reads else ", sent by several principals"
     return f", {'read' if reads else 'sent'} by {principal}"
 
 
 def _bound(name: str, reads: bool) -> str:
     space = name.partition("/")[0]
     if reads:
-        return f"let its views show less, or divide it; who reads it: moot space usage {space}"
-    less = f"let its handlers do less (moot space errors {space}), or bound them"
+        return f"make its views smaller, or split the document; to see its readers: moot space usage {space}"
+    less = f"make its handlers cheaper (moot space errors {space}), or limit their steps"
     return f"{less}: moot space settings {space} --set steps_max=100000"

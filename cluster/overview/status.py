@@ -1,4 +1,4 @@
-"""The answer of `moot status`: asks every named node, and makes one answer of all of them."""
+"""The data behind `moot status`: queries every node and merges the responses into one report."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ from cluster.v1 import admin_pb2
 
 QUICK_S: Final = 2.0
 PATIENT_S: Final = 10.0
-"""A node that the others hear gets so much time. It may be busy, and then it knows with whose work."""
+"""The timeout for a node that its peers consider alive. It may just be busy, and its response then shows the cause."""
 
 
 class Processes(Protocol):
-    """The processes of nodes that run on this machine."""
+    """An interface to the node processes that run on this machine."""
 
     def process_row(self, node_id: str) -> dict[str, Any]:
-        """`process`, the state of the node's process, and `pid`. None for what there is not."""
+        """Return the state of a node's process under `process`, and its `pid`. Unavailable values are None."""
         ...
 
 
 async def overview_data(
     addresses: Sequence[Place], local: Processes | None = None, copies_wanted: int | None = None
 ) -> dict[str, Any]:
-    """What `moot status --json` prints. Asks every node about itself, and lists the given nodes that do not answer.
+    """Return the output of `moot status --json`. It queries every node, and lists the given addresses that do not respond.
 
-    copies_wanted: how many copies are enough; None for as many as the cluster was made for.
+    copies_wanted: the number of replicas that is sufficient, or None for the cluster's replication factor.
     """
     reports: list[Any] = []
 
     async def collect_reports(address: Place, timeout_s: float) -> None:
-        """Its failure is ignored, because every replica of a shard has the same reports."""
+        """Collect a node's divergence reports. Failures are ignored, because all replicas of a shard have the same reports."""
         reports.extend((await ask_one(address, "ListDivergences", timeout_s=timeout_s)).divergences)
 
     async def one(address: Place, timeout_s: float = QUICK_S) -> Any:
@@ -49,7 +49,7 @@ async def overview_data(
             answers: list[Any]
             *answers, _ = await asyncio.gather(*calls, collect_reports(address, timeout_s), return_exceptions=True)
             for failed in [each for each in answers if isinstance(each, BaseException)]:
-                raise failed  # the first one, so that a refusal names the same call each time
+                raise failed  # always the first, so that a rejection names the same call every time
             status, halted = answers
         except ClusterError as error:
             return error
@@ -57,7 +57,10 @@ async def overview_data(
         return status, halted
 
     async def other(node: Any) -> Any:
-        """What a node says that was not given. Nodes reach each other; from here there may be no way to it."""
+        """Query a node that is not among the given addresses.
+
+        Forwarding is tried first, as it may not be directly reachable.
+        """
         for address in (speaker.passed_on(node.node_id), speaker.way.at(node.gateway_address)):
             answer = await one(address, PATIENT_S)
             if isinstance(answer, ClusterError) or answer[0].node_id == node.node_id:
@@ -66,7 +69,7 @@ async def overview_data(
 
     told = dict(zip(addresses, await asyncio.gather(*map(one, addresses)), strict=True))
     late = [address for address, answer in told.items() if isinstance(answer, OutcomeUnknown)]
-    if len(late) == len(told):  # all of them may be busy, and then they know who keeps them so
+    if len(late) == len(told):  # all of them may be busy, and their responses would show why
         told = dict(zip(late, await asyncio.gather(*[one(address, PATIENT_S) for address in late]), strict=True))
     answers = {address: answer for address, answer in told.items() if not isinstance(answer, ClusterError)}
     silent = {str(address): answer.message for address, answer in told.items() if isinstance(answer, ClusterError)}
@@ -76,7 +79,7 @@ async def overview_data(
         if refusal is not None:
             verdict = {"state": "refused", "reason": refusal.reason, "next": next_step(refusal)}
         return {**verdict, "reachable": False, "healthy": False, "settled": False, "errors": silent}
-    # Believe the node that sees most of the cluster. A node that was just cut off from the others knows least.
+    # Trust the node that sees the most of the cluster. A node that was just partitioned knows the least.
     speaker = max(answers, key=lambda each: (answers[each][0].nodes_alive, -len(answers[each][0].shards_leaderless)))
     status = answers[speaker][0]
     try:
@@ -89,10 +92,10 @@ async def overview_data(
             if not isinstance(answer, ClusterError):
                 answers[address] = answer
                 del silent[str(address)]
-    # Only the node itself knows some of its problems. A gateway that was not given may not be reachable from here.
+    # Some problems are known only to the affected node, whose gateway may be unreachable from here if it was not given.
     asked = {answer.node_id for answer, _ in answers.values()}
     alive = [node for node in listed if node.state == admin_pb2.NODE_STATE_ALIVE and node.node_id not in asked]
-    # One whose certificate is refused here tells through its peers whether that has expired.
+    # A node whose certificate is rejected here can report through its peers whether the certificate has expired.
     tried = {address for address, answer in told.items() if not isinstance(answer, HandshakeFailed)}
     others = [node for node in alive if speaker.way.at(node.gateway_address) not in tried]
     placement, exposures, *more = await asyncio.gather(_placement(speaker), _exposures(speaker), *map(other, others))
@@ -108,9 +111,9 @@ async def overview_data(
         "nodes_alive": status.nodes_alive,
         "nodes_total": status.nodes_total,
         "unreachable": list(silent),
-        # Other nodes believe for some time that a node is alive after it was killed.
+        # A killed node is considered alive by its peers for a while.
         "failures_tolerated": max(0, status.failures_tolerated - len(believed.intersection(silent))),
-        # Nodes of release 0.2 do not say how many copies there are.
+        # Nodes of release 0.2 do not report the replica count.
         "copies": status.copies if status.copies_wanted else None,
         "copies_wanted": copies_wanted or status.copies_wanted or None,
         "failure_domains": [row_of(each) | {"may_be_lost": not each.shards_stopped} for each in status.failure_domains],
@@ -149,7 +152,10 @@ async def overview_data(
 
 
 def _judged(data: dict[str, Any], now_ms: int, *, whole: bool) -> dict[str, Any]:
-    """Add the findings and a verdict. whole: whether all nodes are alive and every shard has its leader and all replicas."""
+    """Add the findings and the overall state to the report.
+
+    whole: whether all nodes are alive, and every shard has a leader and all of its replicas.
+    """
     found = findings(data, now_ms)
     placement = data["placement"]
     known = placement is not None and (
@@ -164,8 +170,9 @@ def _judged(data: dict[str, Any], now_ms: int, *, whole: bool) -> dict[str, Any]
 
 
 def documents_time(answers: Sequence[Any]) -> dict[str, int]:
-    """How far the time of documents is ahead of the clocks, and how long that will last."""
-    lasts_ms = [each.documents_right_in_ms or each.documents_ahead_ms / (1 - SLEWED) for each in answers]  # 0.2 tells no end
+    """Return how far document time is ahead of the clocks, and how long the correction will take."""
+    # Release 0.2 does not report the remaining time.
+    lasts_ms = [each.documents_right_in_ms or each.documents_ahead_ms / (1 - SLEWED) for each in answers]
     ahead_ms = max(each.documents_ahead_ms for each in answers)
     return {"documents_ahead_ms": ahead_ms, "documents_right_in_ms": round(max(lasts_ms))}
 
@@ -186,7 +193,7 @@ def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]
 
 
 def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:
-    """How far the archive is, and what each node says of it; None if no node has one."""
+    """Return the archive's overall progress and each node's report on it, or None if no node has an archive."""
     nodes = [{"node_id": answer.node_id, **row_of(answer.archive)} for answer in answers if answer.HasField("archive")]
     if not nodes:
         return None
@@ -196,7 +203,7 @@ def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:
 
 
 def _secrets_row(answers: Sequence[Any]) -> dict[str, Any] | None:
-    """Who has the newest secrets, of the nodes that answer; None in a plain cluster."""
+    """Return which responding nodes have the latest secrets, or None in a plain cluster."""
     told = [(answer.node_id, answer.secrets) for answer in answers if answer.HasField("secrets")]
     if not told:
         return None
@@ -213,20 +220,21 @@ def _secrets_row(answers: Sequence[Any]) -> dict[str, Any] | None:
 
 
 def _halted_rows(told: Sequence[tuple[str, Any]]) -> list[dict[str, Any]]:
-    """The replicas that do not take part. told: each with the node that said so. What a node says of itself comes first: a
-    shard's leader knows only that a replica does not answer.
+    """Return the rows for halted replicas. `told` pairs each report with the node that sent it.
+
+    A node's report about itself takes precedence, because a shard's leader knows only that a replica does not respond.
     """
     own = {(each.shard_id, each.node_id) for teller, each in told if teller == each.node_id}
     return [row_of(each) for teller, each in told if teller == each.node_id or (each.shard_id, each.node_id) not in own]
 
 
 def is_done(row: dict[str, Any] | None) -> bool:
-    """Whether no replica moves, and none is going to move by itself, as far as is known."""
+    """Return whether no replica is moving and no automatic move is known to be pending."""
     return row is not None and (row["settled"] or row["frozen"] or not row["automatic"])
 
 
 async def _exposures(speaker: Place) -> list[dict[str, Any]]:
-    """What code of older releases may expose. Nodes of those releases report nothing."""
+    """Return the data that code deployed by older releases may expose. Nodes on those releases report nothing."""
     try:
         listed = await ask_one(speaker, "ListSpaces", with_exposures=True, timeout_s=PATIENT_S)
     except ClusterError:
@@ -235,7 +243,7 @@ async def _exposures(speaker: Place) -> list[dict[str, Any]]:
 
 
 async def _placement(speaker: Place) -> dict[str, Any] | None:
-    """What moves replicas, and why; None if the leader of shard 0 does not answer."""
+    """Return the current replica moves and their reasons, or None if the leader of shard 0 does not respond."""
     try:
         return row_of(await ask_one(speaker, "ExplainPlacement", timeout_s=PATIENT_S))
     except ClusterError:

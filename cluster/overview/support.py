@@ -1,6 +1,6 @@
-"""What a bug report needs: the files of `moot support bundle`.
+"""Collects the diagnostic files of `moot support bundle` for a bug report.
 
-Invariant: no secrets, and no contents of documents. Nodes leave both out of what they give (`cluster.node.admin.diagnostics`).
+Invariant: the files contain no secrets and no document contents. Nodes omit both (`cluster.node.admin.diagnostics`).
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ from cluster.overview.status import Processes, overview_data
 
 TIMEOUT_S: Final = 10.0
 ABOUT: Final = f"""\
-Made by moot {cluster.__version__}.
+Created by moot {cluster.__version__}.
 
-status.json            what `moot status --json` says
+status.json            the output of `moot status --json`
 NODE/settings.json     the settings of a node, without secrets
-NODE/metrics.txt       its metrics, as docs/metrics.md explains them
+NODE/metrics.txt       its metrics, as described in docs/metrics.md
 NODE/log.jsonl         the last lines of its log
-NODE/failures.json     messages at which the code of documents failed: where, and with which type of error
-NODE/missing.txt       why a node gave nothing; add its own log to the report, without what nobody else may see
+NODE/failures.json     failures of document code, each with its location and error type
+NODE/missing.txt       why files of this node are missing; attach its log yourself, after removing sensitive data
 
-There are names of documents, spaces, users and machines here, but no contents of documents and no secrets.
+This bundle contains the names of documents, spaces, users and machines, but no document contents and no secrets.
 """
 
 
 async def support_files(addresses: Sequence[Place], local: Processes | None) -> dict[str, str]:
-    """The contents of all files, by path. Raises Unreached, or the refusal of the cluster."""
+    """Return the contents of all files, by path. Raises Unreached, or the error with which the cluster rejected the caller."""
     places = await gateways(addresses)
     status, *nodes = await asyncio.gather(
         overview_data(addresses, local), *[_files_of(node, place) for node, place in places.items()]
@@ -46,7 +46,7 @@ async def support_files(addresses: Sequence[Place], local: Processes | None) -> 
 
 
 async def _files_of(node: str, place: Place) -> dict[str, str]:
-    """Of one node. One that lacks a call, because its release is older, gives the rest."""
+    """Return the files of one node. If its release does not support one of the calls, the other files are still returned."""
     told = await asyncio.gather(
         *[ask_one(place, method, timeout_s=TIMEOUT_S) for method in ("GetDiagnostics", "GetCounters")], return_exceptions=True
     )

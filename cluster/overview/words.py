@@ -1,4 +1,4 @@
-"""Numbers, sizes and times as people read them."""
+"""Formats numbers, sizes and times for display."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from datetime import UTC, datetime
 
 
 def numbers(shards: Sequence[int]) -> str:
-    """The numbers of shards for people, at most twelve, after the word for them."""
+    """Format up to twelve shard IDs, prefixed with "shard" or "shards"."""
     return f"{'shard' if len(shards) == 1 else 'shards'} {listed(shards)}"
 
 
 def listed(shards: Sequence[int]) -> str:
-    """The numbers of shards for people, at most twelve."""
+    """Format up to twelve shard IDs."""
     return ", ".join(map(str, shards[:12])) + (f" and {len(shards) - 12} more" if len(shards) > 12 else "")
 
 
 def size(count: int) -> str:
-    """A number of bytes for people."""
+    """Format a number of bytes."""
     for unit, shift in (("TiB", 40), ("GiB", 30)):
         if count >= 1 << shift:
             return f"{count / (1 << shift):.1f} {unit}"
@@ -28,12 +28,12 @@ def size(count: int) -> str:
 
 
 def counted(count: int, one: str, many: str = "") -> str:
-    """A number with its noun: 1 shard, 2 shards. many: the plural, if it does not end in -s."""
+    """Format a number with its noun: 1 shard, 2 shards. `many` is the plural if it is irregular."""
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 
 def duration(milliseconds: float) -> str:
-    """A length of time for people."""
+    """Format a duration."""
     seconds = milliseconds / 1000
     if seconds < 1:
         return f"{milliseconds:.0f} ms"
@@ -45,6 +45,6 @@ def duration(milliseconds: float) -> str:
 
 
 def moment(milliseconds: int, *, seconds: bool = False) -> str:
-    """A time for people, in UTC; empty for 0."""
+    """Format a Unix time in UTC, or return an empty string for 0."""
     form = "%Y-%m-%d %H:%M:%S" if seconds else "%Y-%m-%d %H:%M"
     return datetime.fromtimestamp(milliseconds / 1000, UTC).strftime(form) if milliseconds else ""

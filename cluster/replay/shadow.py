@@ -114,7 +114,7 @@ class Difference:
 
     @property
     def alike(self) -> tuple[str, str, str]:
-        """A key shared by differences that may have the same cause, such as one channel's outcome or one member of all views."""
+        """A key shared by differences that may have one cause, such as a channel's outcome or a member of all views."""
         return self.what, self.where.partition(" for ")[0], self.after if self.what == "outcome" else ""
 
 

@@ -74,5 +74,5 @@ async def test_status_warns_of_unfinished_and_recent_repairs(tmp_path: Path) -> 
     assert all(each["severity"] == "warning" and "moot doc divergences" in each["next"] for each in found)
     assert frozen["text"] == "board/frozen: its replicas differ, and it is frozen"
     assert raised["text"].startswith("board/raised: its replicas differed; it continues in epoch 2")
-    assert same["text"].startswith("board/same: its replicas differed; its epoch did not rise")
+    assert same["text"].startswith("board/same: its replicas differed; its epoch is unchanged")
     assert "owner" not in done.out, "the path of a field may have private keys"

@@ -198,7 +198,7 @@ def test_missing_positions_and_commands_are_reported(home: Path) -> None:
         ("alarm", '{"alarm":"#3.1"}', "alarm set at 3"),
         ("create", "{}", "create"),
         ("deliver", '{"item":[1,2,1],"fence":[1,0],"channel":"take","payload":{"number":3}}', 'take {"number":3}'),
-        ("deliver", '{"item":[1,2,1],"fence":[1,0]}', "a message was taken back"),
+        ("deliver", '{"item":[1,2,1],"fence":[1,0]}', "a message was cancelled"),
         ("sent", '{"item":[1,2,1],"code":1}', "sent at 2: REFUSED"),
         ("sent", '{"item":[1,2,1],"code":-1}', "sent at 2: no such document"),
     ],

@@ -161,7 +161,7 @@ async def test_an_unreachable_leader_is_named(tmp_path: Path, monkeypatch: pytes
         monkeypatch.setattr(shards_move, "time", clock)  # the time is over when it has come back from the leader's address
         late = await typed(nodes[0], tmp_path, *MOVE, "--timeout", "500")
         assert late.code == Exit.NO
-        assert f"n3 is said to lead shard 3 and cannot be reached at {nowhere}" in late.json["error"]["message"]
+        assert f"n3 reportedly leads shard 3 but cannot be reached at {nowhere}" in late.json["error"]["message"]
 
 
 async def test_a_refused_move_is_reported_at_once(node: ScriptedNode, tmp_path: Path) -> None:
@@ -312,7 +312,7 @@ async def test_a_command_does_not_wait_for_a_leader_that_cannot_come(
     error = failed.json["error"]
     assert (failed.code, error["reason"]) == (Exit.UNREACHABLE, "NO_LEADER")
     assert f"shard {shard} has no leader" in error["message"]
-    assert "start n2, n3 again" in error["next"]
+    assert "restart n2, n3" in error["next"]
 
 
 async def test_a_node_that_was_cut_off_does_not_stop_a_command(tmp_path: Path) -> None:

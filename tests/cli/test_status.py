@@ -49,7 +49,7 @@ async def test_a_space_that_keeps_a_privacy_fault_is_named_with_its_remedy(tmp_p
         nodes[0].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": what} for what in ("one", "two")]}]
         data = (await typed(nodes, tmp_path, "--json")).json
     (finding,) = [each for each in data["findings"] if each["about"] == "privacy"]
-    assert finding["text"] == "space board keeps privacy faults of an older release: one (and 1 more)"
+    assert finding["text"] == "space board has privacy bugs from an older release: one (and 1 more)"
     assert "moot space deploy board" in finding["next"]
     assert data["healthy"]
 
@@ -133,7 +133,7 @@ async def test_slow_answers_are_an_error_that_holds_up_no_restart(tmp_path: Path
         )
         assert [row["node_id"] for row in found.json["recent_work"]] == ["n1"]
         assert [each["text"] for each in found.json["findings"]] == [
-            "answers are slow: p99 2.2 s on n1; 95 % of their time goes to burn/hot, sent by eve@acme"
+            "latency is high: p99 2.2 s on n1; 95 % of their time goes to burn/hot, sent by eve@acme"
         ]
         assert (await typed(nodes, tmp_path, "--wait-healthy", "--timeout", "0")).code == Exit.DONE
         del said(nodes[0], "GetStatus")["recent_work"]
@@ -149,8 +149,8 @@ async def test_wait_healthy_fails_if_replicas_still_move_at_the_end(tmp_path: Pa
         found = await typed(nodes, tmp_path, "--json")
         assert (found.code, found.json["state"], found.json["settled"]) == (Exit.DONE, "healthy", False)
         assert [each["text"] for each in found.json["findings"]] == [
-            "shard 2 moves: from n1 to n2: n1 is dead (for 1.5 s, lacks 7 entries)",
-            "about 65.0 s to go, at the pace so far",
+            "shard 2 is moving: from n1 to n2: n1 is dead (for 1.5 s, 7 entries behind)",
+            "about 65.0 s remaining at the current rate",
         ]
         assert (await typed(nodes, tmp_path, "--wait-healthy", "--timeout", "0.1")).code == Exit.NO
 
@@ -187,8 +187,8 @@ async def test_a_cluster_in_which_nodes_do_not_understand_each_other_is_not_heal
         }
         assert found.json["peer_problems"] == [{"node_id": "n3", "peer": "n2", "why": problem["why"]}]
         assert [each["text"] for each in found.json["findings"]] == [
-            "n3 lacks entries of shards 1, 2 and has taken none from n2 for 9.0 s",
-            f"n3 and n2 do not understand each other: {problem['why']}",
+            "n3 lags on shards 1, 2 and has accepted no entries from n2 for 9.0 s",
+            f"n3 and n2 cannot communicate: {problem['why']}",
         ]
 
 
@@ -203,12 +203,12 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
         found = await typed(nodes, tmp_path, "--json")
         assert (found.code, found.json["archive"]["lag_ms"]) == (Exit.DONE, 90_000)
         assert [(each["severity"], each["text"]) for each in found.json["findings"]] == [
-            ("warning", "the archive takes nothing from n2: 403 Forbidden"),
-            ("warning", "shard 2: the log was cut, and the archive may lack a part, so some moments cannot be restored"),
-            ("warning", "the archive's store replaces objects, so a copied data directory can destroy the archive"),
-            ("warning", "n3: no archive is set, so what is led there is not archived"),
-            ("note", "the archive's bucket keeps deleted objects as old versions, also those of erased documents"),
-            ("note", "files of more than 256 KiB are still on their way to the archive"),
+            ("warning", "n2 cannot write to the archive: 403 Forbidden"),
+            ("warning", "shard 2: the log was truncated and the archive may have a gap, which cannot be restored"),
+            ("warning", "the archive's store overwrites objects, so a copied data directory can destroy the archive"),
+            ("warning", "n3: no archive is configured, so shards led there are not archived"),
+            ("note", "the archive's bucket keeps deleted objects as old versions, including those of erased documents"),
+            ("note", "files of more than 256 KiB are still being uploaded to the archive"),
             ("note", "12 files of more than 256 KiB are still only in the archive"),
         ]
         assert "archive incomplete, lags by 90.0 s" in (await typed(nodes, tmp_path)).out
@@ -321,12 +321,12 @@ def test_certificates_that_expire_are_named_in_time() -> None:
     assert found("client_certificate", 60) == []
     assert found("client_certificate", 10) == [("warning", "n1: the client_certificate expires in 10 days")]
     assert found("client_certificate", -1) == [
-        ("error", "n1: the client_certificate has expired, so clients refuse the connection")
+        ("error", "n1: the client_certificate has expired, so clients reject the connection")
     ]
     ((severity, text),) = found("former_secrets", 3)
     assert (severity, "3 days" in text) == ("note", True)
     ((severity, text),) = found("issuer:acme", -1)
-    assert (severity, "behind acme has expired" in text) == ("warning", True)
+    assert (severity, "for acme has expired" in text) == ("warning", True)
 
 
 def cluster_of(**row: Any) -> dict[str, Any]:
@@ -355,7 +355,7 @@ def test_documents_that_are_ahead_of_the_clocks_are_a_finding() -> None:
     (found,) = findings({**cluster_of(), "documents_ahead_ms": 7_200_000, "documents_right_in_ms": 72_000_000}, 0)
     assert (found["severity"], found["about"]) == ("warning", "time")
     assert "2.0 h ahead" in found["text"]
-    assert "right in 20.0 h" in found["text"]
+    assert "correct in 20.0 h" in found["text"]
     assert found["next"].endswith("moot shards time --speed 50")
 
 
@@ -368,10 +368,10 @@ def test_alarms_that_a_restore_holds_are_a_finding_with_the_command_that_release
 def test_new_secrets_that_nobody_has_are_a_finding_with_two_ways_out() -> None:
     secrets = {"number": 2, "made_by": "n3", "theft": False, "nodes_lacking": ["n1"], "missing": True, "stolen_in_use": False}
     (found,) = findings({**cluster_of(), "secrets": secrets}, 0)
-    assert (found["severity"], "which n3 has made" in found["text"]) == ("warning", True)
-    assert found["next"] == "start n3; if it is lost or takes long: moot secrets rotate"
+    assert (found["severity"], "n3 generated" in found["text"]) == ("warning", True)
+    assert found["next"] == "start n3; if it is lost or slow to return: moot secrets rotate"
     (found,) = findings({**cluster_of(), "secrets": {**secrets, "theft": True, "stolen_in_use": True}}, 0)
-    assert (found["severity"], "the stolen ones still count" in found["text"]) == ("error", True)
+    assert (found["severity"], "the stolen ones are still valid" in found["text"]) == ("error", True)
     (found,) = findings({**cluster_of(), "secrets": {**secrets, "missing": False}}, 0)
     assert (found["severity"], found["text"][:3]) == ("note", "n1:")
 
@@ -403,7 +403,7 @@ def test_low_resources_are_findings_with_a_next_step(row: dict[str, Any], severi
     assert found["next"]
 
 
-@pytest.mark.parametrize(("state", "told"), [("left", "take it for stopped"), ("dead", "take it for dead")])
+@pytest.mark.parametrize(("state", "told"), [("left", "consider it stopped"), ("dead", "consider it dead")])
 def test_a_node_that_nobody_hears_because_of_its_clock_is_not_to_be_started(state: str, told: str) -> None:
     secrets = {"number": 1, "made_by": "n3", "theft": False, "nodes_lacking": [], "missing": False, "stolen_in_use": False}
     away = {"state": state, "clock_ahead_ms": 3_600_000}

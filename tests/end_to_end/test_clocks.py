@@ -105,7 +105,7 @@ async def test_wrong_clocks_are_named_lead_nothing_and_are_got_over(folder: Path
             await until(stamped_ahead, "a command has the later time")
             for node in live.nodes:
                 set_clock(live, node, 0)
-            await until(lambda: finding(live, "the time of documents is"), "status says that documents are ahead")
+            await until(lambda: finding(live, "document time is"), "status says that documents are ahead")
             assert (await moot(live, "shards", "time", "--speed", "50")).code == Exit.DONE
 
             async def at_half_speed() -> bool:

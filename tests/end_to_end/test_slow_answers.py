@@ -54,15 +54,15 @@ async def test_status_names_who_makes_answers_slow_until_it_is_over(tmp_path: Pa
 
         async def blamed() -> dict[str, Any] | None:
             found = await status()
-            return found if any(each["text"].startswith("answers are slow") for each in found.get("findings", ())) else None
+            return found if any(each["text"].startswith("latency is high") for each in found.get("findings", ())) else None
 
         async with live.client(principal="eve@acme") as eve:
             senders = [asyncio.create_task(burn(eve)) for _ in range(SENDERS)]
-            found = await until(blamed, "status says that answers are slow", 120.0)
+            found = await until(blamed, "status says that latency is high", 120.0)
             greedy = False
             await asyncio.gather(*senders)
         assert (found["state"], found["healthy"]) == ("degraded", False)
-        (slow,) = [each for each in found["findings"] if each["text"].startswith("answers are slow")]
+        (slow,) = [each for each in found["findings"] if each["text"].startswith("latency is high")]
         assert (slow["about"], slow["severity"]) == ("slow", "error")
         assert "goes to burn/hot, sent by eve@acme" in slow["text"]
         assert "moot space settings burn" in slow["next"]

@@ -96,7 +96,7 @@ SECURE: Final = dict.fromkeys(
     True,
 )
 """Commands for the secure cluster, which also has an archive."""
-BUSY: Final = {"moot status\nerror  answers are slow": True}
+BUSY: Final = {"moot status\nerror  latency is high": True}
 """Commands that need busy nodes. They get a new cluster of one node: that is busy in most of its time at once."""
 
 LOOKS: Final = dict.fromkeys(
@@ -120,7 +120,7 @@ LAST: Final = dict.fromkeys(("moot node decommission", "moot shards recover", "m
 ANSWERS_NO: Final = dict.fromkeys(
     (
         "moot status\n●",
-        "moot status\nerror  answers are slow",
+        "moot status\nerror  latency is high",
         "moot nodes --why",
         "moot space deploy note note.py --check",
     ),
@@ -252,7 +252,7 @@ class Greedy:
         addresses = reader.local.addresses
         self._senders = Thread(target=lambda: asyncio.run(self._send(addresses)), daemon=True)
         self._senders.start()
-        until(lambda: reader.type("moot status").out, lambda shown: "answers are slow" in shown)
+        until(lambda: reader.type("moot status").out, lambda shown: "latency is high" in shown)
 
     async def _send(self, addresses: list[str]) -> None:
         async with connect(*addresses, principal="eve@acme") as eve:
@@ -304,7 +304,7 @@ STAFF: Final = typing("moot authority add staff --cluster")
 BEFORE: Final[dict[str, Stage]] = {
     # the cluster
     "moot status\n●": without("n4", told="will be rebuilt in"),
-    "moot status\nerror  answers are slow": GREEDY.begin,
+    "moot status\nerror  latency is high": GREEDY.begin,
     "moot status": without(),
     "moot nodes --why n4": without("n4", told="will be rebuilt in"),
     "moot node maintenance n3": n3_leads,
@@ -353,13 +353,13 @@ MEANWHILE: Final[dict[str, Stage]] = {"curl -N": typing("moot doc send counter/v
 """What is done while a command goes on, so that it shows what the page shows."""
 AFTER: Final[dict[str, Stage]] = {
     "moot node maintenance n3": typing("moot node maintenance n3 --end"),
-    "moot status\nerror  answers are slow": GREEDY.end,
+    "moot status\nerror  latency is high": GREEDY.end,
 }
 """What is done after a command, so that others run."""
 _CLOCKS: Final = "needs clocks that were hours ahead; tests/node and the simulator have them"
 OTHER_OUTPUT: Final = {
     "moot nodes\n": "needs nodes of two releases; tests/upgrade has them",
-    "moot status\nwarning  the time of documents": _CLOCKS,
+    "moot status\nwarning  document time": _CLOCKS,
     "moot shards time": _CLOCKS,
     "moot shards move 1 --from n1": "a step that ends between two questions to the leader is not shown",
 }

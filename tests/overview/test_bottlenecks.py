@@ -39,14 +39,14 @@ def test_a_slow_disk_is_named_but_no_single_slow_sync() -> None:
 
 def test_the_node_is_named_that_all_links_with_losses_have_in_common() -> None:
     (lossy,) = found(sending("n1", n2=2, n3=30), sending("n2", n1=0, n3=30), sending("n3", n1=30, n2=30))
-    assert lossy["text"] == "the network loses packets between n3 and n1, n2: 15 % are sent again"
+    assert lossy["text"] == "the network loses packets between n3 and n1, n2: 15 % are retransmitted"
     assert lossy["next"].endswith("moot node drain n3")
 
 
 def test_no_node_is_blamed_if_one_link_or_all_lose_packets() -> None:
     (one,) = found(sending("n1", n2=20), sending("n2", n1=20))
     (all_of_them,) = found(sending("n1", n2=20), sending("n2", n3=20), sending("n3", n1=20))
-    assert one["text"] == "the network loses packets between n1 and n2: 10 % are sent again"
+    assert one["text"] == "the network loses packets between n1 and n2: 10 % are retransmitted"
     assert "between n1, n2 and n3" in all_of_them["text"]
     assert one["next"] == all_of_them["next"] == "check the network between them"
 
@@ -61,7 +61,7 @@ def test_failures_count_once_and_a_recent_deployment_is_named() -> None:
         told("n1", failures=[shop, {"space": "chat", "count": 2, "replaced_ago_ms": 86_400_000}]),
         told("n2", failures=[shop | {"count": 11}, {"space": "dice", "count": 1}]),
     )
-    assert new["text"] == "the code of shop has failed 12 times lately, last in buy; it was deployed 40.0 s ago"
+    assert new["text"] == "the code of shop has failed 12 times recently, last in buy; it was deployed 40.0 s ago"
     assert new["next"].endswith("moot space rollback shop")
     assert (old["next"], first["next"]) == ("moot space errors chat", "moot space errors dice")
 
@@ -74,8 +74,8 @@ def test_workers_that_let_questions_wait_are_named_and_people_are_not() -> None:
         told("n1", workers=[pay | {"in_work": 2, "oldest_ms": 5_000, "documents_waiting": 3, "behind_ms": 1_000}, ann]),
         told("n2", workers=[pay | {"documents_waiting": 4, "behind_ms": 20_000}, thinking]),
     ) == [
-        "the workers of pay@acme have not kept up with shop for 20.0 s: they have 2 questions, the oldest for 5.0 s, "
-        "and more wait in 7 documents"
+        "the workers of pay@acme have not kept up with shop for 20.0 s: they hold 2 asks, the oldest for 5.0 s, "
+        "and more are waiting in 7 documents"
     ]
 
 
@@ -86,8 +86,8 @@ def test_a_client_is_named_before_it_reaches_a_bound() -> None:
         {"principal": "server@acme", "streams": 300, "watches": 9_000},
     ]
     assert texts(told("n1", clients=clients)) == [
-        "kiosk@acme has 600 sessions and other streams open at n1, of 1,024",
-        "wall@acme has 6,000 watches open at n1; a session may have 10,000",
+        "kiosk@acme has 600 sessions and other streams open on n1 (max 1,024)",
+        "wall@acme has 6,000 watches open on n1 (max 10,000 per session)",
     ]
 
 
@@ -98,5 +98,5 @@ def test_a_process_that_hangs_is_told_from_one_that_is_gone() -> None:
 
 def test_clients_that_waited_for_idle_nodes_are_a_note() -> None:
     (note,) = found(told("n1", calls=50, p99_ms=900, busy_ms=300))
-    assert (note["severity"], note["text"]) == ("note", "answers were slow: p99 900 ms on n1; no node was busy for long")
+    assert (note["severity"], note["text"]) == ("note", "latency was high: p99 900 ms on n1; no node was busy for long")
     assert texts(told("n1", calls=50, p99_ms=900, busy_ms=10_000)) == [], "a flood has begun 10 seconds ago"

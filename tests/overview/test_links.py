@@ -84,7 +84,7 @@ async def test_a_value_that_does_not_fit_is_not_shown_as_one_that_the_document_h
     asked.code = BUNDLE.replace(b"peak: int", b"peak: str")
     found, _ = await links.links_of([], DocumentId(SPACE, "a"))
     assert {(each.held, each.why) for each in found} == {
-        (None, "shows something that does not fit: Shown.peak: expected str, got int")
+        (None, "exports a value of the wrong type: Shown.peak: expected str, got int")
     }
 
 

@@ -21,8 +21,9 @@ def node(name: str, p99_ms: float | None, busy_ms: int, *documents: dict[str, An
 def test_answers_are_slow_if_clients_wait_and_nodes_are_busy() -> None:
     hot = spent("burn/hot", 16_600)
     assert slow_answers([node("n1", 2_200.0, 20_000, hot), node("n2", 900.0, 20_000, hot), node("n3", 3.0, 100)]) == (
-        "answers are slow: p99 2.2 s on n1, n2; 83 % of their time goes to burn/hot, sent by eve@acme",
-        "let its handlers do less (moot space errors burn), or bound them: moot space settings burn --set steps_max=100000",
+        "latency is high: p99 2.2 s on n1, n2; 83 % of their time goes to burn/hot, sent by eve@acme",
+        "make its handlers cheaper (moot space errors burn), or limit their steps: "
+        "moot space settings burn --set steps_max=100000",
     )
     assert slow_answers([node("n1", 2_200.0, 4_000, hot)]) is None, "they wait for something else, such as an election"
     assert slow_answers([node("n1", 100.0, 20_000, hot)]) is None, "a busy node may be quick"
@@ -34,7 +35,7 @@ def test_the_node_that_is_busy_is_named_if_others_wait_for_it() -> None:
     rows = [node("n1", 800.0, 1_000), node("n2", None, 18_000, spent("burn/hot", 9_000, None, reads=True))]
     found = slow_answers(rows)
     assert found is not None
-    assert found[0] == "answers are slow: p99 800 ms on n1; 50 % of the time of n2 goes to burn/hot, read by several"
+    assert found[0] == "latency is high: p99 800 ms on n1; 50 % of the time of n2 goes to burn/hot, read by several principals"
 
 
 def test_a_principal_or_a_space_is_named_if_no_document_takes_much() -> None:
@@ -46,24 +47,24 @@ def test_a_principal_or_a_space_is_named_if_no_document_takes_much() -> None:
     assert by_eve is not None
     assert by_space is not None
     assert by_nobody is not None
-    assert by_eve[0].endswith("95 % of their time goes to what eve@acme sends and reads")
-    assert by_space == ("answers are slow: p99 800 ms on n1; 100 % of their time goes to the space burn", by_space[1])
+    assert by_eve[0].endswith("95 % of their time goes to the requests of eve@acme")
+    assert by_space == ("latency is high: p99 800 ms on n1; 100 % of their time goes to the space burn", by_space[1])
     assert by_eve[1].endswith("moot space usage burn")
-    assert "no document, space or user" in by_nobody[0]
+    assert "no single document, space or user" in by_nobody[0]
 
 
 def test_a_single_long_piece_of_work_is_named_once_for_all_nodes_that_did_it() -> None:
     rows = [node(name, 5.0, 1_500, longest=spent("burn/hot", ms)) for name, ms in (("n1", 1_400), ("n2", 1_300), ("n3", 20))]
     rows.append(node("n4", 5.0, 900, longest=spent("big/one", 800, "rita@acme", reads=True)))
     assert [text for text, _ in long_work(rows)] == [
-        "n1, n2 served nobody else for 1.4 s: a message of eve@acme to burn/hot",
-        "n4 served nobody else for 800 ms: a read of rita@acme from big/one",
+        "n1, n2 stalled for 1.4 s: a message from eve@acme to burn/hot",
+        "n4 stalled for 800 ms: a read by rita@acme of big/one",
     ]
 
 
 def test_names_cannot_change_what_a_terminal_shows() -> None:
     (told,) = long_work([node("n1", 5.0, 900, longest=spent("big/\x1b[2Jone", 800, "r\u202eta@acme"))])
-    assert "a message of r\\u202eta@acme to big/\\u001b[2Jone" in visible(told[0])  # as every command prints it
+    assert "a message from r\\u202eta@acme to big/\\u001b[2Jone" in visible(told[0])  # as every command prints it
 
 
 def test_who_is_told_no_names_learns_how_long_it_took() -> None:
@@ -74,5 +75,8 @@ def test_who_is_told_no_names_learns_how_long_it_took() -> None:
     answer.recent_work.longest.ms = 600
     row = slowness_row(answer)
     assert row is not None
-    assert slow_answers([row]) == ("answers are slow: p99 700 ms on n1", "operators see in moot status whose work that is")
-    assert list(long_work([row])) == [("n1 served nobody else for 600 ms", "operators see in moot status what it was")]
+    assert slow_answers([row]) == (
+        "latency is high: p99 700 ms on n1",
+        "an operator can see the source of the load in moot status",
+    )
+    assert list(long_work([row])) == [("n1 stalled for 600 ms", "an operator can see the cause in moot status")]

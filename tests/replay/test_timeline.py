@@ -58,7 +58,7 @@ def test_a_file_that_is_no_history_is_refused_with_its_name_and_the_cause(game: 
     file = tmp_path / "game.json"
     for written, why in (
         ("", "line 1"),
-        ("[]", "no JSON object"),
+        ("[]", "not a JSON object"),
         ("{}", "no 'format'"),
         (json.dumps(exported | {"commands": [row]}), "`answer`"),
     ):

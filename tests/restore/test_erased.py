@@ -168,4 +168,4 @@ def test_status_reports_a_gap_after_a_rollback_that_the_log_cannot_repair() -> N
     store.run(500)
     store.objects, store.refuses = backup, lambda name: name.startswith(BASES)
     store.run(5_000)
-    assert any("the log was cut" in text for text in findings(world))
+    assert any("the log was truncated" in text for text in findings(world))

@@ -69,9 +69,9 @@ async def test_the_page_is_told_what_is_wrong_and_the_command_that_mends_it() ->
             status = await page.until("status", reachable)
     assert (status["state"], status["findings"][0]["text"]) == ("degraded", "n2 is dead")
     assert status["findings"][0]["next"] == [
-        {"text": "start it, or find out: "},
+        {"text": "start it, or investigate: "},
         {"command": "moot nodes --why n2"},
-        {"text": "; if it is gone for good: "},
+        {"text": "; if it is permanently lost: "},
         {"command": "moot node decommission n2"},
     ]
 

@@ -463,7 +463,7 @@ class Batcher:
         return live.code_hash == (self._creating.get(live.id) or self._shared.metadata.code_for(*live.id))
 
     def _remembered(self, operation: Operation) -> tuple[LiveDocument, Verdict, Answer | None, int] | None:
-        """Return the document and its session table's verdict on this operation, or None if the operation has not run before."""
+        """Return the document and its session table's verdict on this operation, or None if it has not run before."""
         if len(operation.session) != IDENTITY_BYTES:
             return None
         live = self.cache.find(operation.space, operation.key)

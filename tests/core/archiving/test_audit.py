@@ -212,7 +212,7 @@ def test_deleted_packs_are_reported(monkeypatch: pytest.MonkeyPatch, finder: str
         client.insist(Kind.CREATE, next(key for key in "bcdefgh" if world.leader(key).core.router.shard_of("tally", key) == 1))
     store.run(CHECK_MS + 200)
     assert findings(world) == [
-        f"shard {shard_of(world)}: the archive lacks the packs of cold documents, and cannot be restored"
+        f"shard {shard_of(world)}: the archive is missing packs of cold documents and cannot be restored"
     ]
 
 
@@ -231,7 +231,7 @@ def test_a_damaged_pack_is_reported_until_it_is_replaced(monkeypatch: pytest.Mon
     if finder == "client":
         assert ask(store, client, Kind.READ, "a").failure is not None
     store.run((7 if finder == "scrub" else 2) * CHECK_MS)
-    assert "lacks the packs" in findings(world)[0]
+    assert "missing packs" in findings(world)[0]
     store.objects |= packs
     until_complete(store)
 
@@ -263,7 +263,7 @@ def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: py
     leader.core.archiver.identity.doubt(world.now_ms)
     store.run(150, without=slow)  # the pack was read back, and SHELVE cannot commit
     store.run(CHECK_MS)
-    assert any("lacks the packs" in each for each in findings(world))
+    assert any("missing packs" in each for each in findings(world))
 
 
 @pytest.mark.slow
@@ -275,7 +275,7 @@ def test_a_restore_after_a_heal_has_the_state_of_the_majority() -> None:
     world.run_until(lambda: planting.healed(world))
     store.refuses = lambda name: name.startswith(BASES)
     store.run(300)
-    assert "still to get a base" in findings(world)[-1]
+    assert "has no base yet" in findings(world)[-1]
     assert plan_restore(Archive(store, "")).healed == [("board", "a")]
     store.refuses = lambda name: False
     until_complete(store)

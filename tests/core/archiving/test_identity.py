@@ -109,7 +109,7 @@ def test_a_follower_that_leads_later_does_not_trust_what_it_heard_of_the_previou
 def test_a_shard_without_a_leader_is_not_confirmed() -> None:
     world, _ = used()
     leader_of(world, shard_of(world)).crash()
-    assert findings(world) == ["the archive may be incomplete: some shard has no leader that has confirmed its part"]
+    assert findings(world) == ["the archive may be incomplete: not every shard's leader has confirmed its part"]
 
 
 def test_an_archive_without_an_id_gets_one_and_stays_restorable() -> None:
@@ -185,7 +185,7 @@ def test_an_archive_is_incomplete_until_the_operator_brings_the_packs(monkeypatc
     emptied(store)
     store.run(5_000)
     assert findings(world) == [
-        f"shard {shard_of(world)}: the archive lacks the packs of cold documents, and cannot be restored"
+        f"shard {shard_of(world)}: the archive is missing packs of cold documents and cannot be restored"
     ]
     assert packs.keys() & verify(Archive(store, "")).problems.keys()
     assert record(restored(store, cluster_id=b"another"), "a").state  # this log is so short that it was shipped again in full

@@ -61,7 +61,7 @@ def test_an_idle_cluster_that_went_back_is_reported_before_it_commits() -> None:
     before = objects(store)
     world.run(3_000)  # the elections precede the survey
     store.run(500)
-    assert f"{leader_of(world, shard_of(world)).name} archives nothing any more: {OTHER_HISTORY}" in findings(world)
+    assert f"{leader_of(world, shard_of(world)).name} has stopped archiving: {OTHER_HISTORY}" in findings(world)
     assert (owners(world), objects(store)) == ([], before)
 
 
@@ -173,7 +173,7 @@ def test_a_node_does_not_own_an_archive_that_it_cannot_read(folder: str) -> None
     store.unreadable = lambda name: name.startswith(folder)
     store.run(200)
     assert owners(world) == []
-    assert findings(world)[0] == "the archive takes nothing from n1, n2, n3: away"
+    assert findings(world)[0] == "n1, n2, n3 cannot write to the archive: away"
     store.unreadable = lambda name: False
     store.run(RETRY_MS + 100)
     assert owners(world) == list(world.nodes)
