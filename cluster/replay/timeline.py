@@ -200,7 +200,7 @@ def shown(instance: DocumentInstance, who: Principal | None, arguments: bytes = 
     if who is None:
         return instance.state()
     if not instance.admits(who):
-        raise PermissionDenied(f"the document's gate denies access to {who}")
+        raise PermissionDenied(f"the document's gate denied access to {who}")
     view: dict[str, Any] = msgspec.json.decode(instance.view(who, instance.arguments(arguments)))
     return view
 

@@ -669,7 +669,7 @@ class Batcher:
         if operation.kind not in ASKED:
             raise InvalidRequest(f"operation kind {operation.kind} is not a command")
         if operation.sequence < 0 or operation.acked_through < 0:
-            raise InvalidRequest("sequence numbers must not be negative")
+            raise InvalidRequest("the sequence number must not be negative")
         if operation.session and len(operation.session) != IDENTITY_BYTES:
             raise InvalidRequest(
                 f"a session or idempotency key must be {IDENTITY_BYTES} bytes long, not {len(operation.session)}"

@@ -276,7 +276,7 @@ class Reader:
         who = Principal.parse(operation.principal)
         if not live.instance.admits(who):
             self._observer.report_read_failures(live, who)
-            raise PermissionDenied("the document's gate denies access")
+            raise PermissionDenied("the document's gate denied access")
         instance = live.instance
         if operation.channel != HTTP_CHANNEL and not self._prepares(live, who, stream, operation, unanswered):
             return None
@@ -325,7 +325,7 @@ class Reader:
         admitted = live.instance.admits(who)
         self._observer.report_read_failures(live, who)
         if not admitted:
-            raise PermissionDenied("the document's gate denies access")
+            raise PermissionDenied("the document's gate denied access")
         return Reply(operation.id, payload=Stateless(self._files.take(live, operation, turn, now_ms)))
 
     @property
