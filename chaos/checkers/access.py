@@ -1,5 +1,7 @@
-"""Who was sent away stays away: in the end every node knows of every revocation that an operator was told to be decided, and
-keys of an issuer that an operator has given are not replaced by those that a node had fetched before.
+"""Checks that access changes persist.
+
+At the end of a run, every node knows every acknowledged revocation. Issuer keys that an operator has set are not overwritten by
+keys that a node fetched earlier.
 """
 
 from __future__ import annotations
@@ -15,7 +17,10 @@ if TYPE_CHECKING:
 
 
 class Access(Checker):
-    """See the module. Operators tell it what they were answered."""
+    """A checker that token revocations and issuer keys reach every node.
+
+    The simulated operator reports acknowledged changes.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -23,11 +28,11 @@ class Access(Checker):
         self._given = False
 
     def revoked(self, user: str) -> None:
-        """The tokens of a user count no more."""
+        """Record that the revocation of a user's tokens was acknowledged."""
         self._revoked.append(user)
 
     def given(self) -> None:
-        """The issuer has the keys GIVEN from now on."""
+        """Record that the operator has set the issuer's keys to `GIVEN`."""
         self._given = True
 
     def finished(self) -> None:

@@ -1,9 +1,10 @@
-"""Aggregates over all documents of a space.
+"""Checks aggregates and indexes over the documents of a space.
 
-What a leader has added up is what it would get if it counted all documents of its shard again, as they are at that moment, or
-as they were before it was told that they changed. In an answer each document is counted once, as it was at one time since the
-question, and all are there that certainly live.
-Who turns the pages of an index finds each document that nobody changes once, in its place.
+A leader's incremental total equals a full recount of its shard. For a document whose change the leader has yet to process, the
+recount uses the previous value. A query result counts each document once, with a value that it had at some time since the query
+began, and includes every document that is known to exist.
+
+A client that pages through an index finds each unmodified document exactly once, in sort order.
 """
 
 from __future__ import annotations
@@ -32,18 +33,18 @@ AGGREGATE = "Scores"
 
 
 class Aggregates(WorkloadChecker):
-    """See the module."""
+    """A checker that compares leaders' totals with a full recount, and query results with the acknowledged writes."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._counted = any(work.space == SPACE for work in world.scenario.work)
         self.names: dict[Name, None] = {}
         self._floors: dict[int, dict[str, int]] = {}
-        """For each question: the documents that must be in the answer, with the least that they may have."""
+        """For each query: the documents that the result must include, with a lower bound for each value."""
         self._divided: dict[int, int] = {}
-        """For each question: how many shards had been divided before."""
+        """For each query: the number of shard splits before it began."""
         self._compared: dict[ShardId, tuple[Any, ...]] = {}
-        """For each shard: what was compared last."""
+        """For each shard: the state that was last compared, to skip repeated comparisons."""
 
     def entry_committed(self, commands: list[LogCommand]) -> None:
         for command in commands if self._counted else ():
@@ -53,7 +54,7 @@ class Aggregates(WorkloadChecker):
     # -- leaders -----------------------------------------------------------------------------------------------------
 
     def applied(self, node: SimulatedNode) -> None:
-        """A node has applied entries, and perhaps answered questions."""
+        """Check the totals of each shard that the node leads."""
         for replica in node.core.replicas.values() if self._counted else ():
             if replica.cache.totals is not None and replica.serves:
                 self._check(replica)
@@ -64,7 +65,7 @@ class Aggregates(WorkloadChecker):
         if count is None or count.after is not None:
             return
         if count.deployments != replica.metadata.space(SPACE).deployments:
-            return  # the space has newer code, and is counted again when somebody asks
+            return  # the space has newer code, so the next query triggers a recount
         compared = (count, replica.applied, len(count.changed))
         if self._compared.get(replica.id) == compared:
             return
@@ -77,8 +78,9 @@ class Aggregates(WorkloadChecker):
         self.world.marks["totals_compared"] += 1
 
     def _recounted(self, replica: ShardReplica, before: dict[str, bytes | None]) -> Total | None:
-        """The same from the documents themselves. before: what those gave that the leader has to look at again. None if a
-        document cannot be read now.
+        """Recompute a shard's total from its documents. Returns None if a document is currently unreadable.
+
+        before: the previous exports of the documents whose changes the leader has yet to process.
         """
         code_hash = replica.metadata.space(SPACE).code_hash
         total: Total = replica.programs.get(code_hash).aggregates[AGGREGATE].total()
@@ -97,7 +99,7 @@ class Aggregates(WorkloadChecker):
     # -- clients -----------------------------------------------------------------------------------------------------
 
     def asked(self, call: Call) -> None:
-        """A client asks. It must see all that it and others know to have happened."""
+        """Record the acknowledged writes that the result of a new query must reflect."""
         if call.kind is not Kind.QUERY:
             return
         calls = [other for other in self.world.history.calls if other.name[0] == SPACE]
@@ -132,7 +134,7 @@ class Aggregates(WorkloadChecker):
             raise Violation("aggregates", f"{call.client} is told what does not go together: {value}")
 
     def found(self, call: Call, principal: str, rows: list[dict[str, Any]]) -> None:
-        """A client has turned all pages of an index. rows: `Found.rows` of all pages."""
+        """Check a complete scan of an index. rows: the `Found.rows` of all pages."""
         self.world.marks["indexes_searched"] += 1
         own = call.channel.endswith(".own")
         places = [(row["value"]["number"], row["document"]) for row in rows]
@@ -146,7 +148,7 @@ class Aggregates(WorkloadChecker):
                 raise Violation("aggregates", f"{key} of {owner} has {number} all the time, and {principal} finds {places}")
 
     def _still(self, call: Call) -> Iterator[tuple[str, int, str]]:
-        """Keys, numbers and owners of the documents that nobody has tried to change since the call began."""
+        """The key, number and owner of each document whose writes were all acknowledged before the call began."""
         changes: dict[str, list[Call]] = {}
         for other in self.world.history.calls:
             if other.name[0] == SPACE and other.kind in (Kind.CREATE, Kind.SEND, Kind.DELETE):
@@ -160,5 +162,5 @@ class Aggregates(WorkloadChecker):
 
 
 def _told(total: Any) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The result for documents, and the rows of all indexes."""
+    """A total in comparable form: its result and the rows of all its indexes."""
     return total.result(), {name: list(index._rows) for name, index in total._indexes.items()}

@@ -1,11 +1,10 @@
-"""Alarms and asks.
+"""Checks alarms and asks.
 
-An alarm that was set and not cancelled rings once, and not before its time. An ask is concluded once: by an answer whose
-sender was told that it counts, or by its timeout. All of them are waited for, so a shard whose time stands still is found,
-whatever the clocks of its nodes show.
+An alarm that is not cancelled fires exactly once, and never early. An ask is concluded exactly once, by an acknowledged answer
+or by its timeout. The run waits for all of them, so it detects a shard whose time has stalled, regardless of the nodes' clocks.
 
-The document records what it set and what happened. This checker also answers the asks: for most of them two workers answer at
-about the same time, so that one of them is too late.
+The document records the alarms that it sets and their outcomes. The checker also answers the asks. For most asks, two workers
+answer at about the same time, so that one of them is too late.
 """
 
 from __future__ import annotations
@@ -31,21 +30,21 @@ if TYPE_CHECKING:
 
 SPACE = "clock"
 SILENT = (SPACE, "silent")
-"""A fork that an operator made. The alarms of the original must not ring in it."""
+"""A fork that the operator creates. The alarms of the original document must not fire in it."""
 PRINCIPAL = "worker@sim"
 LATE_MS = 1_500.0
-"""Answers are sent within this time after the ask. It may have timed out by then."""
+"""The maximum delay before an ask is answered. The ask may have timed out by then."""
 
 
 class Alarms(WorkloadChecker):
-    """See the module."""
+    """A checker that each alarm fires once and never early, and that each ask is concluded once. It also answers the asks."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._source = world.streams.named("waiting/answers")
         self._open = 0
         self._counted: dict[tuple[Name, str], list[str]] = {}
-        """For each document and ask: the answers whose senders were told that they count."""
+        """For each document and ask: the workers whose answers were acknowledged."""
 
     def answered(self, call: Call) -> None:
         """Answer an ask if the call has opened one."""
@@ -73,13 +72,13 @@ class Alarms(WorkloadChecker):
         UnaryCall(self.world, self._source, operation, told).start()
 
     def behind(self) -> list[str]:
-        """Answers in flight, and alarms that have not rung."""
+        """Answers in flight, and alarms that have not fired."""
         found = [f"{self._open} answers are on their way"] if self._open else []
         late = self._waiting()
         return found + [f"{'/'.join(name)} waits for {due_ms}, it is {now_ms}" for name, (due_ms, now_ms) in late.items()]
 
     def _waiting(self) -> dict[Name, tuple[int, int]]:
-        """Documents with something due, now or later, by their leader's time: (due, now)."""
+        """The documents with a pending deadline, each with (deadline, current time at its leader)."""
         found: dict[Name, tuple[int, int]] = {}
         for node in self.world.running():
             for shard, replica in node.core.replicas.items():
@@ -127,12 +126,12 @@ class Alarms(WorkloadChecker):
 
 
 def waiting(replica: ShardReplica, name: Name) -> Waiting:
-    """What a document waits for. Does not load the document into memory for that."""
+    """A document's pending work, read without loading the document into memory."""
     live = replica.cache.peek(*name)
     if live is not None:
         return live.waiting
     try:
         body = replica.cache.stored(DocumentId(*name))
     except StorageDamaged:
-        return NOT_WAITING  # rot that has not been read before
+        return NOT_WAITING  # latent corruption that the node has not read yet
     return NOT_WAITING if body is None else waiting_of(body)

@@ -1,10 +1,11 @@
-"""Answers to clients.
+"""Checks the responses that clients receive.
 
-Each write is acknowledged once and in order. A read contains everything that was acknowledged before it began. Positions
-never go back. A position has one content, and a viewer sees only what it may see.
+Each write is acknowledged once and in order. A read reflects every write that was acknowledged before it began. Positions never
+decrease, each position has one content, and a viewer sees only the data that it is allowed to see.
 
-Every answer has a position, so no search is needed: a read that began after an answer was given must be at that position or a
-later one. The robustness tests of etcd compare revisions in the same way. `ledgers` also searches, without using positions.
+Every response carries a position, so no search is needed: a read that begins after a response must return that position or a
+later one. The robustness tests of etcd compare revisions in the same way. `ledgers` also searches for a linearization, without
+using positions.
 """
 
 from __future__ import annotations
@@ -29,17 +30,19 @@ _WRITES = (Kind.CREATE, Kind.SEND, Kind.DELETE)
 _OPERATOR = frozenset(
     ("STORAGE_ERROR", "STORAGE_DAMAGED", "APPLY_HALTED", "LOG_LOST", "INTERNAL", "HANDLER_FAILED", "POISONED")
 )
-"""Reasons that no client may be given: they concern operators only."""
+"""Error reasons that concern only operators and must never reach a client."""
 _FAIL = (random_documents.SPACE, balances.SPACE, *remains.SPACES)
-"""Some of their handlers fail on purpose. `SimulatedNode` sees that no others do."""
+"""Spaces in which some handlers fail on purpose. `SimulatedNode` checks that no other handler fails."""
 PAUSE_MS_MAX = Settings().backoff_max_ms * 1.5
-"""A session's longest pause between two attempts, with jitter, unless the server asks for more."""
+"""A session's longest backoff between two attempts, including jitter, unless the server requests a longer one."""
 _BEFORE_THE_LOG = frozenset(("UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "DOCUMENT_EXISTS", "UNKNOWN_CHANNEL"))
 
 
 class Answers(Checker):
-    """See the module. views: what each viewer was shown at each position, and for which HTTP request. acked: the call
-    acknowledged at each position.
+    """A checker that uses the positions in responses to verify exactly-once writes, write order and read consistency.
+
+    views: the view that each principal received at each position, by HTTP request.
+    acked: the call that was acknowledged at each position.
     """
 
     def __init__(self, world: World) -> None:
@@ -79,9 +82,11 @@ class Answers(Checker):
             raise Violation("linearizability", f"nobody deleted this document: {call}")
 
     def _may_be_forgotten(self, call: Call) -> bool:
-        """Whether the outcome of a session's write may be unknown. That is so if more sessions use the document than it
-        remembers, or if an earlier write was refused before it reached the log, so that its number is missing there. A
-        refusal for a balance explains it only if a lost attempt of the refused write may still take that number.
+        """Whether the outcome of a session's write may legitimately be unknown.
+
+        It may if more sessions use the document than its session table holds, or if an earlier write was rejected before it
+        reached the log and left a gap in the sequence. A rejection for an exhausted balance qualifies only if a lost attempt of
+        the rejected write may still take that sequence number.
         """
         if self.world.commands.crowded(call.name):
             return True
@@ -91,7 +96,7 @@ class Answers(Checker):
             if other.client == call.client and other.name == call.name and not other.unary
         ]
         if any(other.gave_up for other in others):
-            return True  # such a refusal may have come after its client had given up
+            return True  # such a rejection may have arrived after the client timed out
         return any(map(_leaves_number_open, others))
 
     def _acked(self, call: Call) -> None:
@@ -137,7 +142,10 @@ class Answers(Checker):
             )
 
     def shown(self, name: Name, place: Place, viewer: str, view: Any, asked: bytes = b"") -> None:
-        """Check that a viewer sees the same content at this position as before. asked: an HTTP request; the view without it."""
+        """Check that a viewer sees the same content at this position as before.
+
+        asked: the HTTP request, or empty for the view.
+        """
         self.reached(name, place, viewer)
         if self.world.divergences.differs(name, place[0]):
             return
@@ -157,7 +165,7 @@ class Answers(Checker):
             )
 
     def finished(self) -> None:
-        """No position that a client has seen is lost."""
+        """Check that no position that a client has seen is lost."""
         final = self.world.final_places()
         for (name, place), call in self.acked.items():
             if place > final.get(name, (0, 0)):
@@ -168,7 +176,7 @@ class Answers(Checker):
 
 
 def _leaves_number_open(call: Call) -> bool:
-    """Whether a write was refused in such a way that its session cannot tell what becomes of later ones."""
+    """Whether a write's rejection may have left a gap in its session's sequence, making later outcomes unknown."""
     failure = None if call.reply is None else call.reply.failure
     if failure is None:
         return False
@@ -176,7 +184,7 @@ def _leaves_number_open(call: Call) -> bool:
 
 
 def _found_no_room(call: Call, failure: Failure) -> bool:
-    """Whether a session may say that the cluster has no room: its next attempt would come when the time for that is up."""
+    """Whether a session may report overload, because its next attempt would come after its retry deadline."""
     if failure.reason != Overloaded.reason:
         return False
     assert call.ended_ms is not None, "it was refused"

@@ -1,9 +1,9 @@
-"""What is in the archive: committed entries, each where it belongs, and all of them.
+"""Checks that the archive holds exactly the committed entries, each at the right index.
 
-A log is cut only where the archive has it. If the store is away for too long, a node may give entries up, and then the archive
-has a gap there. Otherwise it has none, whoever led.
+A node truncates its log only up to the last archived entry. During a long outage of the object store, a node may drop
+unarchived entries, which leaves a gap in the archive. No other gap is allowed, even across leader changes.
 
-Commands come behind the code that they name, unless their node has waited for it as long as it should.
+Code is archived before the commands that reference it, unless the node has waited `CODE_PATIENCE_MS` for it.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ Place = tuple[NodeId, ShardId, ReplicaId]
 
 
 class Archive(Checker):
-    """See the module. It looks at each object once, when it is stored.
+    """A checker that compares each new archive object with the committed log, and detects premature log truncation.
 
-    recovered: whether a node goes on without a majority (`chaos.sim.restoring`). gaps: entries of each shard that no leader
-    could ship any more.
+    recovered: whether a node was recovered from quorum loss (`chaos.sim.restoring`).
+    gaps: for each shard, the entries that were dropped before a leader could archive them.
     """
 
     def __init__(self, world: World) -> None:
@@ -46,20 +46,20 @@ class Archive(Checker):
         self.recovered = False
         self.gaps: dict[ShardId, set[int]] = {}
         self._there: dict[ShardId, set[int]] = {}
-        """Entries of each shard that the store has."""
+        """For each shard: the archived entries."""
         self._given_up: dict[ShardId, set[int]] = {}
-        """Entries that the store lacked when a node cut its log there, because it kept too much."""
+        """Unarchived entries that a node truncated because it had reached its retention limit."""
         self._starts: dict[Place, tuple[int, int]] = {}
-        """Where the log of each replica begins, and the generation of its records."""
+        """For each replica: the start of its log and the generation of its checkpoints."""
         self._released: set[Place] = set()
-        """Replicas that might cut their logs after their last turn, whatever the archive had. A restart forgets that."""
+        """Replicas that could drop unarchived entries after their last turn. A restart clears the node's own flag."""
         self._released_once: set[ShardId] = set()
         self._codes = {SYSTEM_CODE}
-        """Code that a restore has."""
+        """The code that is available to a restore."""
         self._needed_ms: dict[bytes, dict[NodeId, float]] = {}
-        """When a command that needs other code was first committed, by the clock of each node: some run fast."""
+        """When a command that needs unarchived code was first committed, by each node's clock, because some clocks run fast."""
 
-    # -- what the store gets -----------------------------------------------------------------------------------------
+    # -- archive objects ---------------------------------------------------------------------------------------------
 
     def entry_committed(self, commands: list[LogCommand]) -> None:
         for code in self._lacking_code(commands):
@@ -67,7 +67,7 @@ class Archive(Checker):
                 self._needed_ms[code] = {name: node.clock_ms for name, node in self.world.nodes.items()}
 
     def stored(self, name: str, body: bytes) -> None:
-        """The store has a new object."""
+        """Check an object that was just written to the store."""
         if name.startswith(LOGS):
             for part, runs in decode_log(name, body, ""):
                 self._shipped(name, part, runs)
@@ -85,7 +85,7 @@ class Archive(Checker):
         there = self._there.setdefault(part.shard, set())
         if part.recovered:
             if self.recovered:
-                return  # nobody has watched what was committed since then
+                return  # commits after the recovery are not observed
             raise Violation("archive", f"{name} takes shard {part.shard} for one that was recovered")
         for run in runs:
             for index, payload in enumerate(run.payloads, run.first_index):
@@ -113,16 +113,16 @@ class Archive(Checker):
         return [each.code_hash for each in commands if each.kind in NEED_CODE and each.code_hash not in self._codes]
 
     def _check_patience(self, name: str, code: bytes) -> None:
-        """An object has come before code that it needs."""
+        """Check that a node waited long enough before it archived commands without their code."""
         if self.recovered:
-            return  # the last machine has a clock of its own
+            return  # the recovered node runs on a separate clock
         log = parse_log_name(name)
         assert log is not None, name
         waited_ms = self.world.nodes[log.node].clock_ms - self._needed_ms[code][log.node]
         if waited_ms < CODE_PATIENCE_MS:
             raise Violation("archive", f"{name} comes without the code {code.hex()[:12]}, after only {waited_ms:.0f} ms")
 
-    # -- what nodes keep ---------------------------------------------------------------------------------------------
+    # -- log retention -----------------------------------------------------------------------------------------------
 
     def applied(self, node: SimulatedNode) -> None:
         for shard, replica in node.core.replicas.items():
@@ -133,29 +133,29 @@ class Archive(Checker):
                 self._starts[place] = start
                 if before is not None and before[1] == start[1]:
                     self._cut(place, range(before[0] + 1, start[0] + 1), released or place in self._released)
-                elif shard in self._released_once:  # it came by a snapshot, of a leader that may have given up its log
+                elif shard in self._released_once:  # a snapshot, possibly from a leader that dropped unarchived entries
                     self._cut(place, range(1, start[0] + 1), released=True)
             if released is not (place in self._released):
                 self._released ^= {place}
                 self._released_once.add(shard)
 
     def _cut(self, place: Place, cut: range, released: bool) -> None:
-        """A replica lacks these entries. released: it may, because its node kept too much."""
+        """Check a log truncation. released: whether the retention limit allowed the replica to drop unarchived entries."""
         node, shard, _ = place
         lacking = set(cut) - self._there.get(shard, set()) - self.gaps.get(shard, set())
         if lacking and not released:
             raise Violation("archive", f"{node} cuts {_span(lacking)} of shard {shard}, which the archive lacks")
         self._given_up.setdefault(shard, set()).update(lacking)
 
-    # -- the end -----------------------------------------------------------------------------------------------------
+    # -- end of the run ----------------------------------------------------------------------------------------------
 
     def behind(self) -> list[str]:
-        """What is still to be shipped: entries, and a base of each shard that has none behind a gap."""
+        """The data that is not archived yet: entries, and a base for each shard that has none after a gap."""
         led = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
         return [f"the archive lacks {lacks} of shard {each.id}" for each in led if (lacks := _lacking(each))]
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Check that every committed entry is archived, except in known gaps."""
         for shard, committed in self.world.consensus.committed.items():
             lacking = committed.keys() - self._there.get(shard, set()) - self.gaps.get(shard, set())
             if lacking:
@@ -166,7 +166,7 @@ class Archive(Checker):
                     self._check_hold(node, replica.id, replica.archive)
 
     def _check_hold(self, node: SimulatedNode, shard: ShardId, hold: LogHold) -> None:
-        """What a leader believes, when the archive has everything."""
+        """Check a leader's view of the archive, once the archive has caught up."""
         if hold.released:
             raise Violation("archive", f"{node.name} cuts the log of shard {shard} for no reason any more")
         base, through = hold.archived.base, hold.archived.through
@@ -176,12 +176,12 @@ class Archive(Checker):
 
 
 def _lacking(replica: ShardReplica) -> str:
-    """What a leader has not shipped; empty if it has shipped everything."""
+    """Describe the data that a leader has not archived yet. Empty if there is none."""
     assert replica.archive is not None, "every replica of a cluster with an archive keeps its log for it"
     through = replica.archive.archived.through
     if through < replica.applied:
         return _span({through + 1, replica.applied})
-    based = replica.archive.archived.base or replica.cache.doubted  # then nobody knows which records are right
+    based = replica.archive.archived.base or replica.cache.doubted  # no base can be taken while a divergence is unresolved
     return "" if based else "a base"
 
 

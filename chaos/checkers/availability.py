@@ -1,4 +1,4 @@
-"""Measures how long writes were not acknowledged."""
+"""Measures write availability from the times of acknowledgements."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ WINDOW_MS = 100.0
 
 @dataclass(frozen=True, slots=True)
 class Availability:
-    """pause_ms: the longest time without an acknowledged write of any client.
-    share: the share of time windows of WINDOW_MS with an acknowledged write.
+    """The write availability of a cluster over a period.
+
+    pause_ms: the longest interval without an acknowledged write from any client.
+    share: the fraction of `WINDOW_MS` windows that contain an acknowledged write.
     """
 
     pause_ms: float

@@ -1,9 +1,11 @@
-"""What nodes count for a space that pays: each command that a node had proposed and ran, once, also if it failed.
+"""Checks the accounting for a space with a prepaid balance.
 
-When a balance is used up, whoever repeats a command gets its first answer, and never hears that it was refused. That holds from
-the moment when the command is in a log, also if it is committed only later.
+A node charges exactly once for each command that it proposed and ran, even if the command failed.
 
-`chaos.sim.payments` checks what comes of it: when the space may write no more.
+After the balance is exhausted, a retry of a command returns the original result and is never rejected. This holds as soon as
+the command is in a log, even if it is committed later.
+
+`chaos.sim.payments` checks when the space's writes start to be rejected.
 """
 
 from __future__ import annotations
@@ -31,15 +33,15 @@ if TYPE_CHECKING:
 
 SPACE: Final = "till"
 LEASE_STEPS: Final = 450
-"""What nodes may have drawn and not used, or owe: a few messages."""
+"""The steps that a node may hold unused, or overdraw: enough for a few messages."""
 _LATER_MS: Final = 60_000
 Numbered = tuple[str, str, bytes, int]
-"""A command: space, key, session or idempotency key, and sequence."""
+"""A command's identity: space, key, session or idempotency key, and sequence number."""
 
 
 @cache
 def cost_of(channel: str) -> int:
-    """What a message to a till costs, or its alarm."""
+    """The cost in steps of a message to a `till` document, or of its alarm."""
     instance = BundleLoader().load(from_path(Path(till.__file__)).encode()).new(DocumentId(SPACE, "t"))
     who, steps = Principal("c0", "sim"), 0
     for name in dict.fromkeys((CONSTRUCT_CHANNEL, "order" if channel == ALARM_CHANNEL else channel)):
@@ -52,21 +54,21 @@ def cost_of(channel: str) -> int:
 
 
 class Balances(WorkloadChecker):
-    """See the module."""
+    """A checker that nodes charge each command once, and that an exhausted balance never blocks a logged command's retry."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._costs: dict[tuple[str, int], int] = {}
-        """What each process should have counted."""
+        """The steps that each process should have counted."""
         self._free: dict[tuple[str, int], int] = {}
-        """What it had counted before the space was first paid for."""
+        """The steps that each process counted before the space had a balance."""
         self._logged_ms: dict[Numbered, float] = {}
-        """When the entry was first written in which each command ran."""
+        """For each command: when the entry in which it ran was first written."""
         self._refused_ms: dict[Numbered, float] = {}
-        """When the last attempt of each command was sent that was refused."""
+        """For each command: when its last rejected attempt was sent."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """A replica runs a command next. Whoever proposed it charges for it."""
+        """Add a command's cost to the expected total of the node that proposed it."""
         if command.space != SPACE:
             return
         name = (command.space, command.key, command.session, command.sequence)
@@ -79,19 +81,19 @@ class Balances(WorkloadChecker):
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
 
     def told(self, reply: Reply, name: Numbered, sent_ms: float) -> None:
-        """A client has got the answer to an attempt that it had sent at this time."""
+        """Record the response to an attempt that a client sent at `sent_ms`."""
         if reply.failure is not None and reply.failure.reason == BalanceExhausted.reason:
             self.world.marks["balances_refused"] += 1
             self._refused_ms[name] = sent_ms
             self._check_refusal(name)
 
     def _check_refusal(self, name: Numbered) -> None:
-        """An attempt may be refused only if the one that runs came into the log later. No leader can know of that one."""
+        """Check that a rejected attempt was sent before the executed one was logged, so that no leader could have seen it."""
         if self._logged_ms.get(name, math.inf) < self._refused_ms.get(name, -math.inf):
             raise Violation("balances", f"{name[0]}/{name[1]} refuses a repeated command that was in the log, and runs")
 
     def applied(self, node: SimulatedNode) -> None:
-        """A node has applied committed entries."""
+        """Compare the node's usage counters with the expected totals."""
         process, usage = (node.name, node.lives), node.core.usage
         if process not in self._costs:
             return

@@ -1,6 +1,6 @@
-"""A node that has nothing to get on with waits. It does not ask for one turn after the other.
+"""Checks that an idle node waits instead of running one turn after another.
 
-Clients cannot see such a loop, because each turn also does what has arrived. But it takes a whole core of a real machine.
+A busy loop is invisible to clients, because each turn still handles its input, but it consumes a whole core on a real machine.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 TURNS_MAX: Final = 1_000
-"""In a row, without a pause and without a command. They take about 300 ms, so a loop that ends with its fault shows too."""
+"""The limit on consecutive turns without a wait or a command. At about 300 ms, it also catches loops that end with a fault."""
 
 
 class BusyLoops(Checker):
-    """See the module."""
+    """A checker that fails the run if a node spins: it takes too many turns without waiting or running a command."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -38,7 +38,7 @@ class BusyLoops(Checker):
 
 
 def _causes(node: SimulatedNode) -> list[str]:
-    """Who asks for the next turn."""
+    """The background tasks and shards that request the next turn."""
     core = node.core
     parts = [type(part).__name__ for part in core._parts if part.busy or part.deadline_ms <= node.clock_ms]
     shards = [f"shard {shard}" for shard in core._schedule.ready | core._schedule.to_apply]

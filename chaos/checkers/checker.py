@@ -1,4 +1,4 @@
-"""The bases of checkers. `chaos.sim.observer` has the events that they hear of."""
+"""Base classes of checkers. `chaos.sim.observer` defines the events that they receive."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ if TYPE_CHECKING:
 
 
 class Checker(Observer):
-    """Checks one run. It raises Violation if a promise is broken, and does not change the state of the cluster."""
+    """An observer of one simulated run that raises `Violation` if an invariant is violated. It never modifies the cluster."""
 
 
 class WorkloadChecker(Checker):
-    """Knows what the simulator's own documents should do. An author's test does without it: its spaces may have their names."""
+    """A checker for the simulator's built-in documents.
+
+    It is disabled in an author's chaos test, whose spaces may have the same names.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -1,8 +1,7 @@
-"""Commands: the same command runs at the same place on every replica. What a session or an idempotency key protects runs at one
-place only.
+"""Checks that every replica runs the same command at the same log location, and that deduplicated commands run only once.
 
-After a crash a replica runs commands again that it had not saved. That is a replay at the same place. But if the same
-(document, session or key, sequence) runs at two places, the command has run twice.
+After a crash, a replica replays the commands that it had not checkpointed, at the same locations. A command has run twice only
+if the same (document, session or idempotency key, sequence number) runs at two different locations.
 """
 
 from __future__ import annotations
@@ -23,7 +22,10 @@ Where = tuple[int, int, int]
 
 
 class Commands(Checker):
-    """See the module. ran_at: where each numbered command ran."""
+    """A checker that replicas run identical commands, and that each session's commands run exactly once and in order.
+
+    ran_at: the log location at which each command with a session or idempotency key ran.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -34,7 +36,7 @@ class Commands(Checker):
         self._thawed: dict[tuple[str, str], Where] = {}
         """Where each document was last thawed."""
         self._users: dict[tuple[str, str], set[bytes]] = {}
-        """For each document: the sessions and keys of all commands."""
+        """For each document: the sessions and idempotency keys that have used it."""
         self._crowded: set[tuple[str, str]] = set()
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
@@ -50,7 +52,7 @@ class Commands(Checker):
             return
         name = (command.space, command.key, command.session, command.sequence)
         if where < self._thawed.get(name[:2], where):
-            return  # only a replica that is not frozen runs it, and the thaw undoes it
+            return  # only a replica that is not frozen runs the command, and the thaw undoes it
         users = self._users.setdefault(name[:2], set())
         users.add(command.session)
         if len(users) > self._remembered(shard, index):
@@ -65,18 +67,18 @@ class Commands(Checker):
             self._in_order(command, where)
 
     def forget(self, document: tuple[str, str], where: Where, remembered: set[bytes]) -> None:
-        """A document was thawed with the record of one replica. Commands that this record does not contain count as not run."""
+        """Record a thaw from one replica's checkpoint. Commands that the checkpoint does not contain count as not run."""
         self._thawed[document] = where
         gone = [name for name in self.ran_at if name[:2] == document and name[2] not in remembered]
         for name in gone:
             del self.ran_at[name]
 
     def crowded(self, document: tuple[str, str]) -> bool:
-        """Whether more sessions and keys have used a document than it remembered at that time."""
+        """Whether more sessions and idempotency keys have used a document than its session table could hold at the time."""
         return document in self._crowded
 
     def _remembered(self, shard: int, index: int) -> int:
-        """How many sessions a document remembers after an entry."""
+        """The capacity of a document's session table at an entry."""
         _, payload = self.world.consensus.committed[ShardId(shard)][index]
         settings = self.world.settings
         return settings.sessions_max if decode_entry(payload).semantics >= 3 else settings.keys_max

@@ -1,8 +1,8 @@
-"""A document is upgraded, or created with code that an engine runs, only when a quorum can run the code. Compiling can take
-long, and the shard would stand still until a majority has done so.
+"""Checks that a document is upgraded, or created with engine-run code, only after a quorum has compiled the code.
 
-Nodes forget what they have compiled when they stop, and voters may change before an entry is applied. So this counts every node
-that ever had the code.
+Compilation can be slow, and the shard would otherwise stall until a majority had finished. Nodes lose their compiled code when
+they stop, and the voters may change before an entry is applied, so the checker counts every node that has ever compiled the
+code.
 """
 
 from __future__ import annotations
@@ -24,23 +24,26 @@ if TYPE_CHECKING:
 
 
 class CompiledCode(WorkloadChecker):
-    """See the module. bundle: code that an engine runs."""
+    """A checker that a majority of voters has compiled new code before a document uses it.
+
+    bundle: the code that a WebAssembly engine runs.
+    """
 
     def __init__(self, world: World, bundle: bytes) -> None:
         super().__init__(world)
         self._code = code_hash(bundle)
         self._processes: list[tuple[NodeId, Compilations]] = []
-        """All that have ever run."""
+        """Every process that has run so far."""
 
     def booted(self, node: SimulatedNode) -> None:
         self._processes.append((node.name, node.core.programs.compilations))
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == old_code.SPACE:
-            return  # nodes also forget what has left its timeline, which may be before a slow replica runs the upgrade
+            return  # nodes evict code that has left its timeline, possibly before a slow replica runs the upgrade
         if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):
             have = {name for name, compilations in self._processes if command.code_hash in compilations.own}
             voters = node.core.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters
-            if voters and len(have) < majority(len(voters)):  # a newcomer does not know the voters of early entries
+            if voters and len(have) < majority(len(voters)):  # a new replica does not know the voters of early entries
                 name = f"{command.space}/{command.key}"
                 raise Violation("compiled_code", f"{name} got its code when only {len(have)} nodes had compiled it")

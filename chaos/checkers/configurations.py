@@ -1,9 +1,8 @@
-"""The configurations of every shard, according to its own log: which voters count, and whether successive configurations
-overlap.
+"""Tracks the Raft configurations in each shard's log, and checks that successive configurations overlap.
 
-If two configurations can have majorities without a common member, they can elect two leaders and commit different entries
-(Ongaro's correction of single-server changes, 2015). So every quorum of a committed configuration must overlap with every
-quorum of the one before it. And the id of a removed replica is never used again (trap 12).
+Two configurations with disjoint majorities can elect two leaders and commit different entries (Ongaro's correction of
+single-server changes, 2015). Every quorum of a committed configuration must therefore overlap every quorum of its predecessor.
+In addition, the ID of a removed replica must never be reused (trap 12).
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from cluster.raft.quorum import majority
 from cluster.shardmap.map import ShardMap
 
 FIRST = LogIndex(0)
-"""The index of a shard's first configuration, which is in no entry."""
+"""The index assigned to a shard's initial configuration, which has no log entry."""
 
 
 def is_quorum(replicas: Collection[ReplicaId], of: Configuration) -> bool:
@@ -33,7 +32,10 @@ def is_quorum(replicas: Collection[ReplicaId], of: Configuration) -> bool:
 
 
 def overlap(one: Configuration, other: Configuration) -> bool:
-    """Whether every quorum of one configuration overlaps with every quorum of the other. Tries all: groups are small."""
+    """Whether every quorum of one configuration overlaps every quorum of the other.
+
+    Groups are small, so this tries them all.
+    """
     return all(not is_quorum(_rest(other, quorum), other) for quorum in _quorums(one))
 
 
@@ -50,7 +52,10 @@ def _rest(of: Configuration, taken: frozenset[ReplicaId]) -> frozenset[ReplicaId
 
 
 class Configurations:
-    """All configurations of all shards that were ever written. `Consensus` reports which entries are written and committed."""
+    """The history of every shard's Raft configurations, used to check that successive quorums overlap.
+
+    `Consensus` reports each configuration entry when it is written and when it is committed.
+    """
 
     def __init__(self, first: ShardMap) -> None:
         self._written: dict[ShardId, dict[tuple[LogIndex, Term], Configuration]] = {}
@@ -64,21 +69,21 @@ class Configurations:
             self._highest[shard.shard] = max(voters)
 
     def began(self, shard: ShardId, index: LogIndex, first: Configuration) -> None:
-        """A shard was created by a split. index: the entry of the split. first: its first configuration."""
+        """Record a shard that a split created. index: the split's entry. first: the shard's initial configuration."""
         if shard not in self._written:
             self._written[shard] = {}
             self._committed[shard] = [(index, first)]
             self._highest[shard] = max(configuration.members_of(first))
 
     def written(self, shard: ShardId, index: LogIndex, term: Term, payload: bytes) -> None:
-        """A configuration entry is written to a disk."""
+        """Record a configuration entry that was written to a disk."""
         try:
             self._written[shard][(index, term)] = configuration.decode(payload)
         except InvalidRequest as error:
             raise Violation("configurations", f"entry {index} of shard {shard}: {error}") from error
 
     def committed(self, shard: ShardId, index: LogIndex, term: Term) -> None:
-        """A configuration entry is committed. Called in the order of the log."""
+        """Check a committed configuration against its predecessor. Must be called in log order."""
         made = self._written[shard][(index, term)]
         before_index, before = self._committed[shard][-1]
         if not overlap(before, made):
@@ -111,8 +116,9 @@ class Configurations:
         raise Violation("configurations", f"a replica of shard {shard} stands at entry {index}, before the shard began")
 
     def possible(self, shard: ShardId, index: LogIndex) -> list[Configuration]:
-        """The configurations whose quorum may have committed entry `index`. The newest one in its leader's log was in force,
-        and any leader may have committed it.
+        """The configurations whose quorum may have committed entry `index`.
+
+        Any leader may have committed the entry, using the newest configuration in its own log.
         """
         before = self.at_snapshot(shard, index)
         return [before, *[made for (at, _), made in self._written[shard].items() if at >= index]]

@@ -1,7 +1,8 @@
-"""Connections: a document is told once when a connection comes and once when it goes. In the end it knows exactly the
-connections of the applications that watch it.
+"""Checks the connect and disconnect notifications that documents receive.
 
-The document's code records what it is told. The internal list of connections must agree with it.
+A document is notified once when a connection opens and once when it closes. At the end of a run, its connections are exactly
+those of the clients that watch it. The document's code records the notifications, and the runtime's own list must match that
+record.
 """
 
 from __future__ import annotations
@@ -16,18 +17,18 @@ from cluster.session.operations import Failure
 
 SPACE = "lobby"
 REFUSALS = ("HANDLER_REFUSED",)
-"""Reasons with which the code of such a document may end a watch."""
+"""The reasons with which the code of a `lobby` document may end a watch."""
 
 
 def may_end_so(name: Name, failure: Failure, *, own: bool) -> bool:
-    """Whether the document's own code has refused the watch. own: whether the document is one of ours, and no author's."""
+    """Whether the document's own code refused the watch. own: whether the document is built in rather than an author's."""
     if not own:
         return failure.reason in (*REFUSALS, "PERMISSION_DENIED")
     return name[0] == SPACE and failure.reason in REFUSALS
 
 
 class Connections(WorkloadChecker):
-    """See the module."""
+    """A checker that a document is notified exactly once of each viewer's connect and disconnect."""
 
     def ended(self, client: str, watch: int, failure: Failure) -> None:
         if failure.reason in REFUSALS:

@@ -1,17 +1,17 @@
-"""Raft's safety properties (paper, figure 3), checked for all replicas and against what is really on their disks.
+"""Checks Raft's safety properties (figure 3 of the paper) for all replicas, against the actual contents of their disks.
 
-- Election safety: a term has one leader, elected by a quorum of votes. A voter gives one vote in a term, also across crashes.
-- Log matching: index and term identify an entry and the entry before it.
+- Election safety: a term has at most one leader, elected by a quorum. A voter votes once per term, even across crashes.
+- Log matching: an index and a term identify an entry and its predecessor.
 - Leader completeness: a leader has every entry that was committed in earlier terms.
-- State machine safety: one entry is committed at an index.
-- Durability: a node sends a vote or an acknowledgement, or commits an entry, only when the disks that this relies on have it.
-  It is not forgotten later. What a node acknowledged before its disk was wiped still counts.
-- Time: the times of a shard's entries never decrease.
-- Commitment: a leader commits by counting only entries of its own term (paper, 5.4.2).
-- Configurations: the quorum is one of the configuration in force, successive configurations overlap (`configurations`), and a
+- State machine safety: only one entry is committed at each index.
+- Durability: a node sends a vote or an acknowledgement, or commits an entry, only after the data is durable on the relevant
+  disks, and does not lose it later. An acknowledgement from before a disk was wiped still counts.
+- Time: the timestamps of a shard's entries never decrease.
+- Commitment: a leader counts replicas only to commit entries of its own term (section 5.4.2).
+- Configurations: quorums come from the configuration in force, successive configurations overlap (`configurations`), and a
   snapshot has the configuration that was in force at its entry.
 
-After each turn only the replicas of that node are checked, because no others can have changed.
+After a node's turn, only that node's replicas are checked, because no others can have changed.
 """
 
 from __future__ import annotations
@@ -48,8 +48,9 @@ _decode_snapshot = msgspec.msgpack.Decoder(SnapshotMeta).decode
 
 
 class Consensus(Checker):
-    """See the module. committed: for each shard the committed entries, as (term, payload) by index.
+    """A checker for Raft's safety properties. It observes disk writes, outgoing messages and each replica's state.
 
+    committed: for each shard, the committed entries as (term, payload) by index.
     written_ms: when each entry (shard, index, term) was first written.
     """
 
@@ -70,12 +71,12 @@ class Consensus(Checker):
         self._acked_by: dict[tuple[ShardId, NodeId], tuple[Term, LogIndex]] = {}
         self._seen: dict[tuple[ShardId, ReplicaId], tuple[int, Term, LogIndex, LogIndex]] = {}
 
-    # -- what reaches a disk -----------------------------------------------------------------------------------------
+    # -- disk writes -------------------------------------------------------------------------------------------------
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
+        """Check that all nodes write the same value for an entry (shard, index, term)."""
         if self.world.nodes[node].wiped:
             return
-        """All nodes write the same value for an entry (shard, index, term)."""
         for family, key, value, _ in batch.operations:
             if family is not Family.LOG or value is None:
                 continue
@@ -92,7 +93,7 @@ class Consensus(Checker):
                     "log matching", f"{node} writes another entry at shard, index, term {place} than was written before"
                 )
 
-    # -- what leaves a node ------------------------------------------------------------------------------------------
+    # -- outgoing messages -------------------------------------------------------------------------------------------
 
     def sent(self, node: SimulatedNode, receiver: NodeId, item: RaftItem) -> None:
         message = item.message
@@ -132,12 +133,12 @@ class Consensus(Checker):
             return
         index, disk, replica = reply.index, node.disk, node.core.replicas.get(shard)
         if replica is None:
-            return  # it was removed in this turn, so its acknowledgement does not count
+            return  # the replica was removed in this turn, so its acknowledgement does not count
         held = disk.durable(Family.LOG, keys.log_entry(shard, index)) is not None or index <= self._durable_snapshot(
             node, shard
         )
         if not held and replica.raft.term > reply.term:
-            return  # the sync had saved it, but also its removal by a later leader
+            return  # the sync persisted the entry, but also its truncation by a later leader
         if not held:
             raise Violation("durability", f"{node.name} acknowledges entry {index} of shard {shard} before it is durable")
         told = (reply.term, index)
@@ -200,7 +201,7 @@ class Consensus(Checker):
                 self._leads(node, shard, replica)
 
     def _remembers(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
-        """What was acknowledged in the present term is still in the log."""
+        """Check that the entries acknowledged in the current term are still in the log."""
         term, index = self._acked.get((shard, replica.replica), (Term(0), LogIndex(0)))
         raft = replica.raft
         if raft.term == term and raft.last_index < index and not node.wiped:
@@ -210,8 +211,9 @@ class Consensus(Checker):
             )
 
     def _configured(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
-        """Check that a log behind a snapshot begins with the configuration that was in force there. It may be unknown to a
-        replica that joined later: it needs none until its log contains the configuration that added it.
+        """Check that a snapshot has the configuration that was in force at its entry.
+
+        A replica that joined later may have none: it needs no configuration until its log contains the one that added it.
         """
         meta = replica.raft.snapshot
         if meta.index in self.committed.get(shard, ()):
@@ -271,7 +273,7 @@ class Consensus(Checker):
             )
 
     def _splits(self, shard: ShardId, index: LogIndex, entry: SplitEntry) -> None:
-        """A shard splits: the new shard begins with the same members and the same time."""
+        """Check and record a split. The new shard starts with the same members and the same time."""
         counted = voters_alone(self.configurations.at_snapshot(shard, index))
         if entry.configuration != counted:
             raise Violation(
@@ -299,8 +301,9 @@ class Consensus(Checker):
         return value in (node.disk.durable(Family.LOG, key), node.disk.rotten.get((Family.LOG, key)))
 
     def _had(self, node: SimulatedNode, shard: ShardId, term: Term, index: int) -> bool:
-        """Whether a wiped node acknowledged this entry to the leader of `term` while it had its disk. That was true at the
-        time, and the leader cannot know that the disk was lost since.
+        """Whether a wiped node acknowledged this entry to the leader of `term` before the wipe.
+
+        The acknowledgement was valid at the time, and the leader cannot know that the disk has since been lost.
         """
         acked_in, acked = self._acked_by.get((shard, node.name), (Term(0), LogIndex(0)))
         return node.wiped and acked_in == term and acked >= index

@@ -1,4 +1,4 @@
-"""Operators are not told of more copies than there are."""
+"""Checks that nodes do not report more replicas to operators than exist."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from cluster.placement.tolerance import Tolerance
 
 
 class Copies(Checker):
-    """See the module. When a run ends, all replicas have everything, so each that runs is a copy."""
+    """A checker that no node overstates the number of replicas.
+
+    It runs at the end, when all replicas have caught up, so each running replica counts as a full copy.
+    """
 
     def finished(self) -> None:
         running = list(self.world.running())

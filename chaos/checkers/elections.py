@@ -1,6 +1,6 @@
-"""A node has room for only so many elections at a time, and a group that sleeps holds none of it.
+"""Checks that a quiescent Raft group does not hold one of its node's limited election slots.
 
-Clients use all shards of a run, which wakes them and gives the room back. Nobody would do that among thousands of idle shards.
+In a simulated run, clients wake every shard, which releases a leaked slot. With thousands of idle shards, it would stay leaked.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Elections(Checker):
-    """See the module."""
+    """A checker that a quiescent Raft group holds none of its node's slots for concurrent elections."""
 
     def turned(self, node: SimulatedNode) -> None:
         schedule = node.core._schedule

@@ -1,5 +1,7 @@
-"""Nothing of what was erased is left: in no record, no answer to a client, no history, after a while in no log, and in no
-cluster that begins with the archive, whatever moment it restores.
+"""Checks that erased data leaves no trace.
+
+It must not remain in any checkpoint, stored response or history, nor in any log after a delay. It must not reappear in a
+cluster that is restored from the archive to any point in time.
 """
 
 from __future__ import annotations
@@ -28,14 +30,17 @@ SPACE = "counter"
 
 
 class Erasures(Checker):
-    """See the module. secrets: what was erased, by the keys of the documents that had it."""
+    """A checker that searches disks and restored clusters for data that an operator has erased.
+
+    secrets: the erased values, by the key of the document that held them.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.secrets: dict[str, bytes] = {}
 
     def behind(self) -> list[str]:
-        """Logs that will be cut soon. They are not while records are not written, or somebody needs them."""
+        """Logs that still hold erased data. A log is exempt if checkpoints are disabled or a replica still needs it."""
         if not self.secrets or not self.world.scenario.limits.checkpoints:
             return []
         return [
@@ -48,7 +53,7 @@ class Erasures(Checker):
         ]
 
     def restored(self, records: Mapping[Name, DocumentCheckpoint], engine: MemoryEngine) -> None:
-        """A new cluster has begun with the archive as it was at some moment."""
+        """Check a cluster that was restored from the archive to some point in time."""
         for key, secret in self.secrets.items():
             told = (secret, int(secret).to_bytes(8, "big"))
             values = [value for _, value in engine.scan(Family.HISTORY, b"", b"\xff")]
@@ -58,7 +63,7 @@ class Erasures(Checker):
                 raise Violation("erasures", f"what {key} was told came back out of the archive")
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Check that no running node stores erased data."""
         for node in self.world.running():
             for key, secret in self.secrets.items():
                 replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
@@ -68,18 +73,21 @@ class Erasures(Checker):
 
 
 def _is_kept(replica: ShardReplica) -> bool:
-    """Whether somebody still needs the log."""
+    """Whether the log must be retained, for a lagging follower or an unresolved divergence."""
     lacking = replica.leads and min(replica.raft.progress.values()) < replica.applied
     return lacking or bool(replica.cache.doubted)
 
 
 def _stored(node: SimulatedNode, replica: ShardReplica, document: DocumentId) -> Iterator[tuple[str, bytes]]:
-    """Everything that a replica has of a document. While it waits for history, it may not know yet what was erased."""
+    """All data that a replica stores for a document.
+
+    Incomplete history is skipped, because it may not include the erasure yet.
+    """
     try:
         yield "its record", replica.cache.get(document.space, document.key).record()
         yield "its stored record", replica.cache.stored(document) or b""
     except (StorageDamaged, CodeMissing):
-        pass  # rot that has not been read before, or code that a new leader has not fetched yet
+        pass  # latent corruption, or code that a new leader has not fetched yet
     if not replica.incomplete:
         for value in _values(node, Family.HISTORY, keys.history_document(replica.id, document)):
             yield "its history", value

@@ -1,6 +1,8 @@
-"""A large file is on the disks of a majority before a command names it, and stays on a disk for as long as a stored record
-there names it. In the end every replica has the files of its documents, and nobody has others: every promise has ended. The
-archive has all of them, and they come out of it letter by letter.
+"""Checks the durability and garbage collection of large files.
+
+A file is durable on a majority before a command references it, and stays on a disk as long as a checkpoint there references it.
+At the end of a run, each node has exactly the files that its documents reference, and all temporary holds on uploads have
+expired. The archive has every referenced file and restores it byte for byte.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ _WHOLE = keys.file_whole("")
 
 
 class Files(Checker):
-    """See the module."""
+    """A checker that large files are durable while they are referenced, and are deleted afterwards."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -41,7 +43,10 @@ class Files(Checker):
         self._seen: set[tuple[int, int, int]] = set()
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """The first replica that runs a command does so right after it was committed."""
+        """Check that a majority has a command's files.
+
+        Only the first execution is checked: it immediately follows the commit.
+        """
         if command.space != SPACE or command.kind != CommandKind.SEND or (shard, index, offset) in self._seen:
             return
         self._seen.add((shard, index, offset))
@@ -53,19 +58,19 @@ class Files(Checker):
                 raise Violation("files", f"entry {index} of shard {shard} names {hash[:8]}, which {', '.join(lacking)} lack")
 
     def _has(self, name: NodeId, hash: str) -> bool:
-        """Whether a node has synced a file. What a broken disk has lost counts."""
+        """Whether a node has synced a file. A node that is permanently gone counts as having it."""
         node = self.world.nodes[name]
         return node.gone or node.disk.durable(Family.BUNDLES, keys.file_whole(hash)) is not None
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
-        """A batch that erases a file must not leave a record that names it."""
+        """Check that a batch does not delete a file that a checkpoint still references."""
         for family, key, value, _ in batch.operations:
             if family is Family.BUNDLES and value is None and key.startswith(_WHOLE):
                 self._check_erased(self.world.nodes[node], key[len(_WHOLE) :].hex())
 
     def _check_erased(self, node: SimulatedNode, hash: str) -> None:
         if hash in node.core.files.lacking or (Family.BUNDLES, keys.file_whole(hash)) in node.disk.rotten:
-            return  # its bytes or its note were damaged, and it comes again
+            return  # the file or its metadata was corrupt, and the node fetches it again
         for shard, replica in node.core.replicas.items():
             if replica.stored.damaged:
                 continue
@@ -73,11 +78,11 @@ class Files(Checker):
             for key in node.disk.keys(Family.RECORDS):
                 if key.startswith(prefix + SPACE.encode()) and hash in files_of(_state(node, key)):
                     if not replica.cache.owns(*keys.document_of(key[len(prefix) :])):
-                        continue  # what a split has left behind may be older than the record of the new shard
+                        continue  # a checkpoint left over from a split may be older than the one in the new shard
                     raise Violation("files", f"{node.name} erases {hash[:8]}, which {key[8:]!r} names")
 
     def behind(self) -> list[str]:
-        """Nodes that still fetch a file that a document of theirs names, have one that none names, or still promise one."""
+        """Nodes that are missing a referenced file, or still have an unreferenced file or a temporary hold."""
         found = self._promises()
         for node in self.world.running():
             files, named = node.core.files, set()
@@ -95,7 +100,7 @@ class Files(Checker):
         return found
 
     def _promises(self) -> list[str]:
-        """The promises that have to end. One that was given while clocks were far ahead lasts until they get there."""
+        """The holds that must still expire. A hold granted while clocks were far ahead lasts until that time, and is exempt."""
         nodes = self.world.running()
         wall_ms = min((node.core.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
         return [
@@ -106,7 +111,7 @@ class Files(Checker):
         ]
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Check that the archive has every referenced file."""
         if self.world.scenario.archive is None:
             return
         for node in self.world.running():
@@ -126,8 +131,10 @@ class Files(Checker):
         return _hash([part for _, piece in sorted(parts.items()) for part in piece]) == hash
 
     def restored(self, core: NodeCore, *, all_there: bool) -> None:
-        """A new cluster has fetched from the archive what its documents name. all_there: whether that is everything. Of an
-        earlier moment the archive may lack a file that lost its last name before it could be shipped.
+        """Check that a restored cluster has fetched the files that its documents reference.
+
+        all_there: whether the archive must have every file. For an earlier point in time, it may be missing a file whose last
+        reference was removed before the file was archived.
         """
         store = core.files.store
         for replica in core.replicas.values():
@@ -144,18 +151,18 @@ def _hash(parts: list[bytes]) -> str:
 
 
 def _orphans(node: SimulatedNode, hashes: set[str]) -> list[bytes]:
-    """The receipts with parts that are neither on their way, nor of one of these files."""
+    """The transfer IDs (receipts) of stored chunks that belong to neither a transfer in progress nor one of these files."""
     try:
         owned = {file.receipt for file in map(node.core.files.store.find, hashes) if file}
     except StorageDamaged:
-        return []  # the node has not read that note yet
+        return []  # the node has not read the corrupt metadata yet
     parts = [key.removeprefix(keys.FILE_PARTS) for key in node.disk.keys(Family.BUNDLES) if key.startswith(keys.FILE_PARTS)]
     others = {part[:RECEIPT_BYTES] for part in parts} - owned
     return sorted(receipt for receipt in others if node.disk.peek(Family.BUNDLES, keys.file_receipt(receipt)) is None)
 
 
 def _named(replica: ShardReplica) -> set[str]:
-    """The large files that stored records name."""
+    """The large files that a replica's stored checkpoints reference."""
     found: set[str] = set()
     after, more = b"", True
     while more:
@@ -166,7 +173,7 @@ def _named(replica: ShardReplica) -> set[str]:
 
 
 def _state(node: SimulatedNode, key: bytes) -> bytes:
-    """The state in a stored record."""
+    """The document state in a stored checkpoint."""
     value = node.disk.peek(Family.RECORDS, key)
     try:
         return b"" if value is None else decode_record(keys.unseal(Family.RECORDS, key, value)).state

@@ -1,11 +1,10 @@
-"""Flows.
+"""Checks flows (durable workflows).
 
-Each part of a flow takes effect once, and in order, also if it has failed before. A flow that was cancelled clears up, and does
-nothing else any more. Once everything is healed, all flows come to their end, and then nothing is pending that was theirs. A
-fork has none.
+Each segment of a flow takes effect once and in order, even after failed attempts. A cancelled flow runs its cleanup and nothing
+else. After all faults are healed, every flow finishes and leaves nothing pending. A fork inherits no flows.
 
-The documents note what their flows do. This checker also answers their first questions. In some runs it deploys code in which
-an await has another name: documents whose flows wait there keep the code that they have.
+The documents record the progress of their flows. The checker also answers each flow's first ask. In some runs it deploys code
+that renames an await; a document with a flow suspended at that await keeps its current code.
 """
 
 from __future__ import annotations
@@ -38,21 +37,21 @@ PARTS = 6
 FOUND = [0, 10, 20]
 PRINCIPAL = "runner@sim"
 LATE_MS = 500.0
-"""Answers are sent within this time after the question. It may have timed out by then."""
+"""The maximum delay before an ask is answered. The ask may have timed out by then."""
 DEPLOYED = 0.5
 """Share of the runs with flows in which the second version is deployed."""
 
 
 @cache
 def second_version(bundle: bytes) -> bytes:
-    """The same code, but one await has another name."""
+    """The given bundle with one await renamed."""
     first = decode(bundle)
     files = tuple((path, content.replace(b'step="pause"', b'step="rest"')) for path, content in first.files)
     return replace(first, files=files).encode()
 
 
 def is_meant(traceback: str) -> bool:
-    """Whether a part fails on purpose or waits for one that does, or a document keeps its code because of a waiting flow."""
+    """Whether a traceback is expected: a deliberate failure, a segment blocked by one, or an upgrade blocked by a flow."""
     return any(text in traceback for text in ('raise ValueError("meant")', "FlowBlocked", "handler run.pause is gone"))
 
 
@@ -60,7 +59,10 @@ BUNDLE = from_path(Path(clock.__file__).with_name("errand.py")).encode()
 
 
 class Flows(WorkloadChecker):
-    """See the module."""
+    """A checker that each segment of a flow runs once and in order, and that every flow finishes.
+
+    It also answers their asks.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -69,7 +71,7 @@ class Flows(WorkloadChecker):
         self._began = False
 
     def answered(self, call: Call) -> None:
-        """Answer the question of a flow that has begun."""
+        """Answer the first ask of a flow that has started."""
         if call.name[0] != SPACE or call.channel != "go" or not call.ok:
             return
         assert call.reply is not None
@@ -95,7 +97,7 @@ class Flows(WorkloadChecker):
         self._deploying = False
 
     def behind(self) -> list[str]:
-        """Flows that wait for something that will come."""
+        """Flows that still wait for a timer or a message."""
         found = ["the second version of errands is not deployed yet"] if self._deploying else []
         for replica, name in self._documents():
             waits = waiting(replica, name)
@@ -104,7 +106,7 @@ class Flows(WorkloadChecker):
         return found
 
     def _documents(self) -> list[tuple[ShardReplica, Name]]:
-        """The documents with flows, each with the replica that leads it."""
+        """The documents with flows, each with its shard's leader."""
         leaders = [
             (shard, replica)
             for node in (self.world.running() if self._began else ())
@@ -114,12 +116,12 @@ class Flows(WorkloadChecker):
         return [(replica, name) for shard, replica in leaders for name in self.world.documents_of(shard) if name[0] == SPACE]
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Check that all flows have finished and left no state behind."""
         for replica, name in self._documents():
             try:
                 instance = replica.cache.get(*name).instance
             except StorageDamaged:
-                continue  # rot that has not been read before
+                continue  # latent corruption that the node has not read yet
             if instance is not None:
                 state = msgspec.msgpack.decode(instance.dump(), strict=False)
                 left = {field: value for field, value in state.items() if field[0] == "-" and value}

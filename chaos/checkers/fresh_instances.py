@@ -1,5 +1,6 @@
-"""A call of a module in WebAssembly ends as in a fresh instance, in its answer and in its fuel, whatever a node has kept. So it
-ends equally on all nodes, and in a replay.
+"""Checks that a WebAssembly call has the same result and fuel cost as in a fresh instance.
+
+State that a node retains between calls must have no effect, so that all nodes and all replays agree.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ if TYPE_CHECKING:
 
 
 class FreshInstances(Checker):
-    """See the module. guests: the modules of this run, by space."""
+    """A checker that repeats each WebAssembly call in a fresh instance and compares the outcomes.
+
+    guests: the instrumented modules of the run, by space.
+    """
 
     def __init__(self, world: World, guests: Mapping[str, Watched]) -> None:
         super().__init__(world)
@@ -37,5 +41,5 @@ class FreshInstances(Checker):
 
 
 def _shown(ended: Ended) -> Ended:
-    """How a call ended, without the place of a trap in the file: the two modules have other exports."""
+    """A call's outcome without the file offset of a trap, which differs because the two modules have different exports."""
     return msgspec.structs.replace(ended, trap=ended.trap.rpartition("\n")[2])

@@ -1,6 +1,6 @@
-"""Full disks: a node without room refuses writes, and no reads.
+"""Checks that a node with a full disk rejects writes but not reads.
 
-A write that reaches a gateway while no disk has room may not be taken before one has some.
+A write that reaches a gateway while all disks are full must not be acknowledged until one has free space.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ WRITES = COMMAND_KINDS | {Kind.UPLOAD, Kind.ADD}
 
 
 class FullDisks(Checker):
-    """See the module."""
+    """A checker that writes do not succeed while all disks are full, and that reads are never rejected for lack of space."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._full: set[NodeId] = set()
-        """The nodes that have taken a turn since their disks are full."""
+        """The nodes that have taken a turn since their disks filled up."""
         self._changes = 0
-        """How often a node has left these."""
+        """The number of times that a node has left `_full`."""
         self._sent: dict[tuple[NodeId, int, int], tuple[Kind, int | None]] = {}
         """By node, stream and id: the kind of an operation, and `_changes` if all disks were full."""
 
     def booted(self, node: SimulatedNode) -> None:
         self._leave(node)
-        self._sent = {at: sent for at, sent in self._sent.items() if at[0] != node.name}  # a wiped node numbers streams anew
+        self._sent = {at: sent for at, sent in self._sent.items() if at[0] != node.name}  # a wiped node reuses stream IDs
 
     def turned(self, node: SimulatedNode) -> None:
         if node.no_room:
@@ -48,14 +48,14 @@ class FullDisks(Checker):
         self._changes += 1
 
     def submitted(self, node: SimulatedNode, stream: int, operations: list[Operation]) -> None:
-        """A gateway passes on what a client sent."""
+        """Record the operations that a gateway submits for a client."""
         since = self._changes if len(self._full) == len(self.world.nodes) else None
         for operation in operations:
             if since is not None or operation.kind not in WRITES:
                 self._sent[node.name, stream, operation.id] = (Kind(operation.kind), since)
 
     def delivered(self, node: SimulatedNode, stream: int, events: list[Reply | Delta]) -> None:
-        """A client gets these events, in this order."""
+        """Check the responses that a client receives."""
         for event in events:
             kind, since = (
                 self._sent.pop((node.name, stream, event.id), (None, None)) if isinstance(event, Reply) else (None, None)

@@ -1,6 +1,6 @@
-"""Clients that wait for an answer do not stay with a gateway that hangs, if another one serves clients.
+"""Checks that clients with pending requests leave an unresponsive gateway when another gateway is available.
 
-Only clients are looked at that had sent something shortly before: who has waited for long asks less often.
+Only clients that sent a request recently are checked, because a client that has waited longer probes less often.
 """
 
 from __future__ import annotations
@@ -15,20 +15,24 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
 
 SLACK_MS: Final = 250.0
-"""For frames that were on their way, and for a new connection."""
+"""Allowance for frames in flight and for opening a new connection."""
 LOOK_MS: Final = 25.0
 
 
 class Hanging(Checker):
-    """See the module."""
+    """A checker that a waiting client fails over from an unresponsive gateway in time."""
 
     def froze(self, node: SimulatedNode) -> None:
-        """A process stands still from now on."""
+        """Start monitoring the clients of a process that was just paused."""
         others = [other for other in self.world.nodes.values() if other is not node]
         self._look(node, node.freezing, self.world.now_ms, dict.fromkeys(others, self.world.now_ms))
 
     def _look(self, node: SimulatedNode, freezing: int, since_ms: float, served_ms: dict[SimulatedNode, float]) -> None:
-        """since_ms: when it stopped. served_ms: since when each of the others has served clients."""
+        """Check the clients of a paused node, and schedule the next check.
+
+        since_ms: when the node was paused.
+        served_ms: for each other node, the time since which it has accepted clients.
+        """
         world = self.world
         now_ms, silence_ms = world.now_ms, 2 * SHARE * world.scenario.limits.reply_timeout_ms
         if node.answers or node.freezing != freezing or now_ms > since_ms + 2 * silence_ms + SLACK_MS:

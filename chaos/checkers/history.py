@@ -1,4 +1,4 @@
-"""The history of all client calls: what was asked and answered, in the order of the simulated clock."""
+"""The history of all client calls and their responses, in simulated time order."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ NOWHERE: Place = (0, 0)
 
 @dataclass(slots=True)
 class Call:
-    """One operation of a client.
+    """One client operation in the history of a run, with its response.
 
-    number: its place among all calls.
-    unary: whether it was sent outside of the client's session.
+    number: its index among all calls.
+    unary: whether it was sent outside the client's session.
     floor: the newest position of the document that any client knew when the call began.
     own_floor: the newest position that this client knew.
-    patience_ms: after this time the client gives up, and the outcome is unknown.
-    in_doubt: whether an attempt of its session was lost before the last answer came.
+    patience_ms: the client's timeout, after which the outcome is unknown.
+    in_doubt: whether an attempt was lost before the final response arrived.
     """
 
     number: int
@@ -47,7 +47,7 @@ class Call:
 
     @property
     def gave_up(self) -> bool:
-        """Whether the client ended the call because its time was over."""
+        """Whether the client ended the call because it timed out."""
         return self.ended_ms is not None and self.ended_ms >= self.began_ms + self.patience_ms
 
     @property
@@ -75,7 +75,11 @@ class Call:
 
 @dataclass(slots=True)
 class History:
-    """All calls, and the newest position of each document that any client, and each client, has been told."""
+    """The record of all client calls in a run, and of the positions that clients have observed.
+
+    told: the newest position of each document that any client has observed.
+    told_to: the newest position that each client has observed, by client and document.
+    """
 
     calls: list[Call] = field(default_factory=list)
     told: dict[Name, Place] = field(default_factory=dict)
@@ -104,7 +108,7 @@ class History:
         call.reply, call.ended_ms = reply, now_ms
 
     def learn(self, client: str, name: Name, place: Place) -> None:
-        """A client was told that the document is at `place`."""
+        """Record that a client has observed the document at `place`."""
         self.told[name] = max(self.told.get(name, NOWHERE), place)
         key = (client, name)
         self.told_to[key] = max(self.told_to.get(key, NOWHERE), place)

@@ -1,15 +1,17 @@
-"""Moves, splits and removals of nodes leave nothing behind: in the end some disk has each command of each document's history,
-and the code that records and histories name.
+"""Checks that replica moves, shard splits and node removals lose neither history nor code.
 
-Both reach a new replica after it may vote, so for a while there may be only one copy. That is why this is not asked:
+At the end of a run, some disk holds each command of each document's history, and all code that checkpoints and histories
+reference.
 
-- where a fault takes data from a disk. A machine that died or left amid faults counts with what its disk has.
-- for history, if a leader that waited for some asked in vain, or did not hear a member whose replica is gone in the end. A move
-  goes on then. Where shards split, any member counts that was not heard. But what a node had when it passed a split is asked
-  for all the same, unless a move took the old or the new shard from there.
-- for history that is deleted when it is old, or left to the archive: see `old_history.py`. It ends at an erasure or a thaw.
+History and code reach a new replica only after it may vote, so there may briefly be a single copy. The check therefore
+excludes:
+- Runs in which a fault destroys data on a disk. The disk of a machine that died or left during the faults still counts.
+- History, if a leader requested it without success, or lost contact with a member whose replica is gone at the end, because a
+  move then proceeds without it. In runs with splits, losing contact with any member is enough. History that a node had when it
+  applied a split is still required, unless the old or the new shard was moved off that node.
+- History that has expired or was left to the archive (see `old_history.py`), and history before an erasure or a thaw.
 
-Only disks and memory are looked at. Nothing is loaded, because that would have code fetched.
+The checker only inspects disks and memory. It loads no document, because that would trigger a code fetch.
 """
 
 from __future__ import annotations
@@ -34,13 +36,13 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 CALM_AFTER_MS = 2_000.0
-"""So long after the faults, all nodes hear each other again."""
+"""The time after the last fault by which all nodes are in contact again."""
 _BEGINNING = NO_CHAIN[:CHAIN_MARK_BYTES]
 _ENDS = (CommandKind.ERASE, CommandKind.THAW)
 
 
 class Kept(Checker):
-    """See the module."""
+    """A checker that document history and code survive replica moves, shard splits and node removals."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -48,19 +50,19 @@ class Kept(Checker):
         self.needed = not any(isinstance(fault, COSTLY) for fault in scenario.faults)
         shelves = scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
         self._whole = scenario.history_ms == math.inf and not shelves
-        """Whether all history has to be there."""
+        """Whether the complete history is required."""
         self._splits_whole = self._whole
-        """Whether splits have to keep all history. It holds on when `_whole` has ended."""
+        """Whether splits must preserve all history. It stays true when `_whole` becomes false."""
         self._passed: dict[tuple[NodeId, ShardId, ReplicaId, int], set[bytes]] = {}
-        """The rows that replicas had when a split made their shard end at a hash, by the marks behind them."""
+        """The history rows that each replica had when it applied a split, identified by the chain mark after each row."""
         self._unheard: set[tuple[NodeId, ShardId, ReplicaId]] = set()
-        """Replicas that a leader did not hear while it waited for history."""
+        """Replicas that were unreachable while their leader waited for history."""
         self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults else 0.0
         self._deleted: set[NodeId] = set()
-        """Nodes that left while all was well. Their directories are deleted."""
+        """Nodes that left while no fault was active. Their directories count as deleted."""
 
     def applied(self, node: SimulatedNode) -> None:
-        """Nothing of what a split leaves behind is deleted yet when it is first seen here."""
+        """Record a replica's history when it applies a split, before it deletes the data that moved to the new shard."""
         for each in node.core.replicas.values() if self._splits_whole else ():
             if each.stored.leaving and (at := (node.name, each.id, each.replica, each.shard.end)) not in self._passed:
                 own = [key for key in node.disk.keys(Family.HISTORY) if key.startswith(keys.history_shard(each.id))]
@@ -80,7 +82,7 @@ class Kept(Checker):
                     self._whole = False
 
     def behind(self) -> list[str]:
-        """Others would wait for ever for a document whose code is lost, so that is looked for before them."""
+        """Check for lost code early, because other checkers would wait indefinitely for a document whose code is lost."""
         if self._deleted:
             self._find_code({code: name for name, _, code in self._documents()})
         return []
@@ -131,8 +133,10 @@ class Kept(Checker):
         return found
 
     def _left_by_split(self, name: Name, mark: bytes) -> bool:
-        """Whether a node had a row when its document left a shard, and has stayed in that shard and in the present one. They
-        have the same ids. After several splits the last shard counts that had the row there: a move of it takes the row along.
+        """Whether a node had a row when its document left a shard, and still has replicas of that shard and the current one.
+
+        Both replicas have the same ID. After several splits, only the last shard that had the row on that node counts, because
+        a move of that shard takes the row with it.
         """
         owner = self.world.splits.shard_map.shard_of(*name)
         held = self._held()
@@ -145,7 +149,7 @@ class Kept(Checker):
 
 
 def _rows(disks: list[Disk]) -> dict[bytes, HistoryRow]:
-    """The history on these disks, by the mark of the chain behind each row. The system shard's is large, and left out."""
+    """The history rows on these disks, by the chain mark after each row. The system shard's large history is omitted."""
     system = keys.history_shard(SYSTEM_SHARD)
     values = (
         disk.peek(Family.HISTORY, key) for disk in disks for key in disk.keys(Family.HISTORY) if not key.startswith(system)

@@ -1,11 +1,13 @@
-"""Questions that functions answer: each ends once, and whoever has a ticket has paid for it, and got no money back.
+"""Checks asks that worker functions answer, using a ticket shop as the workload.
 
-The worker's rule is checked too: a receipt that a function has returned is either consumed by the document or handed to `undo`
-itself, and a process does not run the function again while it has an undelivered receipt. That includes receipts that a
-`ctx.all` has collected before it is cancelled.
+Each ask is concluded once, and every ticket that was issued was paid for and not refunded.
 
-Many questions are open at a time. Those with a long time are answered only if every one is handed out again after each failure,
-so one that a leader forgets keeps the run from its end.
+The worker's contract is checked too. A receipt that a function returns is either consumed by the document or passed to `undo`,
+and a process does not rerun the function while it holds an undelivered receipt. This includes receipts that a `ctx.all`
+collected before it was cancelled.
+
+Many asks are open concurrently. Those with a long timeout are answered only if they are dispatched again after every failure,
+so an ask that a leader loses prevents the run from converging.
 """
 
 from __future__ import annotations
@@ -21,10 +23,10 @@ SPACE = "kiosk"
 
 
 class Kiosks(WorkloadChecker):
-    """See the module."""
+    """A checker that each ask to a worker function is concluded once, and that tickets, payments and refunds match."""
 
     def behind(self) -> list[str]:
-        """Kiosks with open questions. Functions that run again may keep them open for ever, so those are reported here."""
+        """Kiosks with open asks. A function that reruns can keep an ask open indefinitely, so that violation is raised here."""
         if repeated := self.world.cashiers.provider.repeated:
             raise Violation("kiosks", f"a function ran again for {min(repeated)}, because its answer was not delivered")
         return [

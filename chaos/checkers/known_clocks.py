@@ -1,6 +1,7 @@
-"""Every node learns how wrong the clocks of its peers are, so that operators are told which one to set.
+"""Checks the detection and containment of wrong clocks.
 
-One wrong clock does not move the time of documents ahead. That could not be taken back: alarms would have rung.
+Every node learns the clock offsets of its peers, so that operators can see which clock to correct. A single wrong clock must
+not advance document time, which would be irreversible because alarms would fire.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 ERROR_MS_MAX: Final = ROUND_TRIP_MS_MAX
-"""Half a round trip, and what the monotonic clock of a node is off by since the last heartbeat."""
+"""The tolerance for a measured offset: half a round trip, plus the monotonic clock's drift since the last heartbeat."""
 OTHER_FAULTS_MS: Final = 600_000.0
-"""Clocks that jump or run fast move the time by less, also if they are those of most nodes."""
+"""An upper bound on how far clock jumps and fast clocks advance the time, even if they affect most nodes."""
 
 
 class KnownClocks(WorkloadChecker):
-    """See the module."""
+    """A checker that nodes measure their peers' clock offsets, and that one wrong clock does not advance document time."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -34,12 +35,12 @@ class KnownClocks(WorkloadChecker):
             self._ahead_ms_max = OTHER_FAULTS_MS + sum(fault.by_ms for fault in faults if isinstance(fault, ClocksAhead))
 
     def stamped(self, shard: ShardId, index: int, time_ms: int) -> None:
-        """An entry with this time is committed."""
+        """Check the timestamp of a committed entry."""
         if (ahead_ms := time_ms - self.world.true_wall_ms) > self._ahead_ms_max:
             raise Violation("time", f"one clock is wrong, and entry {index} of shard {shard} is {ahead_ms // 1000} s ahead")
 
     def behind(self) -> list[str]:
-        """The clocks that a node still takes for other ones than they are. Some heartbeats may have been too slow to tell."""
+        """The clock offsets that a node still estimates wrongly. Some heartbeats may have been too slow for a measurement."""
         running = {node.name: node for node in self.world.running()}
         return [
             f"{node.name} takes the clock of {peer} to be {ahead_ms:.0f} ms ahead of its own"

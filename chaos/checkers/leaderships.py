@@ -1,7 +1,7 @@
-"""For balance, the placement controller gives no shard to a node whose clock it knows to be wrong.
+"""Checks that leader rebalancing never targets a node whose clock is known to be wrong.
 
-Such a node hands over at once. If the controller gave the shard back, its clients would wait again and again. Only a leader
-that must go may have no better successor.
+Such a node resigns immediately. If the placement controller kept transferring leadership back, clients would stall repeatedly.
+The exception is a leader that must step down and has no better successor.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from cluster.placement.view import ClusterView
 
 
 class Leaderships(Checker):
-    """See the module."""
+    """A checker that the placement controller does not rebalance leadership onto a node whose clock it knows to be wrong."""
 
     def planned(self, plan: Plan, view: ClusterView) -> None:
-        """A controller has made a plan from what it saw."""
+        """Check a controller's plan against the cluster view on which it is based."""
         for order in plan.orders:
             report = view.shards[order.shard]
             if not isinstance(order, Transfer) or order.cause is not Cause.LEADERS or report is None:

@@ -1,5 +1,7 @@
-"""The content of ledgers: every acknowledged number is there once, in the order in which its client sent it. In addition, one
-order of all calls must explain every answer, without using positions (`linearizability`).
+"""Checks the contents of `ledger` documents, which are append-only lists of numbers.
+
+Every acknowledged number appears exactly once, in the order in which its client sent it. The history of calls must also be
+linearizable, which is checked without using positions (`linearizability`).
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ Step = Callable[[State], State | None]
 
 
 class Ledgers(WorkloadChecker):
-    """See the module. Checks only at the end."""
+    """A checker that each ledger holds every acknowledged write once and in order, and has a linearizable history."""
 
     def finished(self) -> None:
         final = self.world.final_places()
@@ -68,7 +70,7 @@ class Ledgers(WorkloadChecker):
             last[call.client] = (place, number)
 
     def _one_order(self, name: Name, calls: list[Call], view: Any) -> None:
-        """Check that one order of all calls explains all answers."""
+        """Check that the calls to one ledger are linearizable."""
         intervals: list[Interval[State]] = []
         numbers = None if view is None or _was_deleted(calls) else set(view["entries"])
         for call in calls:
@@ -92,7 +94,7 @@ class Ledgers(WorkloadChecker):
 
 
 def _was_deleted(calls: list[Call]) -> bool:
-    """Whether the document may have been deleted and created again, so that its last view lacks earlier entries."""
+    """Whether the document may have been deleted and created again, so that its final view omits earlier entries."""
     return any(call.kind is Kind.DELETE for call in calls)
 
 
@@ -108,7 +110,7 @@ def _number(call: Call) -> int:
 
 
 def _interval(call: Call) -> Interval[State] | None:
-    """What a call may do to a ledger. None if it says nothing about the ledger."""
+    """Model a call as an operation on a ledger. None if the call does not constrain the ledger's state."""
     reply = call.reply
     assert reply is not None, "everything is answered at the end"
     assert call.ended_ms is not None

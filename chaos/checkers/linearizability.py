@@ -1,14 +1,13 @@
-"""Searches for one order of the calls to a document that explains all answers. The search is that of Wing and Gong (1993), with
-Lowe's memory of tried states (2017).
+"""A linearizability checker: the search of Wing and Gong (1993), with Lowe's memoization of visited states (2017).
 
-`answers` decides almost everything with positions and no search. This is an independent check: it uses times and contents only.
+`answers` verifies almost everything from positions, without a search. This check is independent of it and uses only times and
+contents. A call takes effect at one instant between its invocation and its response. A call with an unknown outcome takes
+effect at any time after its invocation, or never. Documents are independent, so each is searched separately
+(P-compositionality).
 
-A call takes effect at one moment between its begin and its end. If the outcome is unknown, it takes effect at any moment
-after its begin, or never. Documents are independent, so each is searched alone (P-compositionality).
-
-The cost depends on how many calls overlap, not on the length of the history. With more than OPERATIONS_MAX calls, more than
-UNKNOWN_MAX calls with unknown outcome, or after STEPS_MAX steps, the search gives up. The verdict is then UNDECIDED, which is
-neither a failure nor a proof.
+The cost depends on the number of overlapping calls, not on the length of the history. The search gives up with more than
+OPERATIONS_MAX calls, with more than UNKNOWN_MAX unknown outcomes, or after STEPS_MAX steps. The verdict is then UNDECIDED,
+which is neither a failure nor a proof.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ State = TypeVar("State", bound=Hashable)
 
 
 class Verdict(enum.Enum):
-    """The result of a search."""
+    """The verdict of a linearizability search: linearizable, not linearizable, or undecided within the search limits."""
 
     LINEARIZABLE = "linearizable"
     NOT_LINEARIZABLE = "not linearizable"
@@ -36,9 +35,9 @@ class Verdict(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Interval(Generic[State]):
-    """One call in a search.
+    """One call in a linearizability search: its time span and its effect on the model state.
 
-    step: returns the state after the call, or None if its answer does not fit the state before it.
+    step: returns the state after the call, or None if the response is inconsistent with the state before it.
     ended_ms: infinite if the outcome is unknown.
     label: describes the call in reports.
     """
@@ -55,7 +54,7 @@ class Interval(Generic[State]):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The verdict, the longest order of calls that could be explained, and the number of steps."""
+    """The result of a linearizability search: the verdict, the longest valid order of calls, and the number of search steps."""
 
     verdict: Verdict
     longest: tuple[int, ...]
@@ -63,7 +62,11 @@ class Found:
 
 
 class _Search(Generic[State]):
-    """One search. _taken, _placed, _order: the calls placed so far, as a bit mask, as one byte for each call, and in order."""
+    """A backtracking search for a linearization of one history.
+
+    The calls that are linearized so far are kept in three forms: a bit mask (`_taken`), one byte per call (`_placed`), and a
+    list (`_order`).
+    """
 
     def __init__(self, calls: Sequence[Interval[State]], initial: State) -> None:
         order = sorted(range(len(calls)), key=lambda number: calls[number].began_ms)
@@ -116,9 +119,9 @@ class _Search(Generic[State]):
         return Found(Verdict.LINEARIZABLE, tuple(self._order), steps)
 
     def _candidates(self, passed: int) -> tuple[list[int], int]:
-        """The calls that may come next, the best last: those that began before any remaining call ended.
+        """The calls that may come next, the most promising last: those that began before any remaining call ended.
 
-        passed: so many known calls, from the first on, are already placed. Returned with its new value.
+        passed: the length of the prefix of known calls that are already linearized. Its new value is returned too.
         """
         known, placed, began_ms, ended_ms = self._known, self._placed, self._began_ms, self._ended_ms
         while passed < len(known) and placed[known[passed]]:
@@ -144,7 +147,7 @@ class _Search(Generic[State]):
 
 
 def search(calls: Sequence[Interval[State]], initial: State, steps_max: int = STEPS_MAX) -> Found:
-    """Search for one order of the calls that explains all answers. See the limits in the module."""
+    """Search for a linearization of the calls, within the limits that the module describes."""
     unknown = sum(not call.known for call in calls)
     if len(calls) > OPERATIONS_MAX or unknown > UNKNOWN_MAX:
         return Found(Verdict.UNDECIDED, (), 0)

@@ -1,10 +1,12 @@
-"""The values that documents have of those that they link to.
+"""Checks links: the copies that documents hold of other documents' exports.
 
-A value that a document has of another one is what that one exported at the position that comes with it. Once everything is
-healed, it is what the other one exports now, or nothing if there is no such document. Its positions only rise. A document with
-a handler for a link is told also while nobody uses it. Documents in a ring that never settles tell each other less and less
-often. One ring is made for that; others may swing by chance, when two peaks that nobody has any more go round in them.
-Every link of these is waited for too, unless the very value that it lacks has a long pause before it.
+A linked value equals the source's export at the accompanying position, and these positions only increase. After all faults are
+healed, it equals the source's current export, or is empty if the source does not exist. A document with a link handler is
+updated even while it is idle.
+
+Updates in a cycle of links that never converges must back off. The workload builds one such cycle on purpose; others can
+oscillate by chance, when two stale maxima circulate in them. The run waits for the links in such cycles too, unless the missing
+value is delayed by a long backoff.
 """
 
 from __future__ import annotations
@@ -30,20 +32,24 @@ if TYPE_CHECKING:
 
 SPACE = "mirror"
 ECHO = "echo"
-"""Its documents are told of a mirror. Nobody watches them."""
+"""The space whose documents have a link handler for a mirror. No client watches them."""
 SPINS = "spin"
-"""Keys of documents in the ring that never settles begin with this."""
+"""The key prefix of the documents in the cycle that never converges."""
 UPDATES_PER_BEGINNING_MAX = 20
-"""Updates that a command may cause at each document of that ring, in the time of a run. A leader that loads one of them begins
-again: it does not know how often they have told each other.
+"""The updates that one command may cause at each document of that cycle during a run.
+
+A leader that loads one of the documents does not know the previous update count, so it restarts the backoff.
 """
 PAUSE_MS_MAX = 1_000.0
-"""Updates with a longer pause are not waited for. In a ring that swings there is always one."""
+"""The run does not wait for updates with a longer backoff. An oscillating cycle always has one."""
 _WHO = Principal("document:checker", "moot")
 
 
 class _Latest(NamedTuple):
-    """What a document exports at its newest position. hops: the most updates that had caused each other since it does so."""
+    """A document's export at its newest position.
+
+    hops: the length of the longest chain of link updates that has led to this value.
+    """
 
     place: Place
     value: bytes
@@ -51,7 +57,7 @@ class _Latest(NamedTuple):
 
 
 class Links(WorkloadChecker):
-    """See the module."""
+    """A checker that linked values match their sources' exports, converge after faults, and back off in cycles."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -60,12 +66,12 @@ class Links(WorkloadChecker):
         self._shown: dict[tuple[Name, Place], bytes] = {}
         """The value that each document exported at each position."""
         self._looked_at: dict[tuple[NodeId, Name], tuple[object, int, int]] = {}
-        """The last state of each document on each node that was looked at: most turns change few documents."""
+        """The last inspected state of each document on each node. Most turns change few documents, so the rest are skipped."""
         self._newest: dict[tuple[Name, int, str], tuple[int, Place]] = {}
-        """For each document, its epoch and a source: the newest command that was looked at, and the value's position then."""
+        """By document, epoch and source: the index of the newest inspected command, and the linked value's position then."""
         self._updates: Counter[Name] = Counter()
         self._beginnings = 1
-        """Commands to the ring that are no updates, and how often leaders have loaded its documents."""
+        """Backoff restarts in the cycle: commands other than link updates, and document loads by leaders."""
         self._latest: dict[Name, _Latest] = {}
 
     def entry_committed(self, commands: list[LogCommand]) -> None:
@@ -87,7 +93,7 @@ class Links(WorkloadChecker):
             raise Violation("links", f"{'/'.join(name)} got {updates} updates, though it began only {self._beginnings} times")
 
     def applied(self, node: SimulatedNode) -> None:
-        """A node has applied entries. The values that it sends to others are computed from this state."""
+        """Record and check the state that a node has applied, from which it computes the values that it sends."""
         for replica in node.core.replicas.values() if self._linked else ():
             for name in self._names:
                 live = replica.cache.peek(*name)
@@ -103,7 +109,7 @@ class Links(WorkloadChecker):
                     self._check(name, live)
 
     def _note(self, name: Name, live: LiveDocument) -> None:
-        """Keep what a document exports. An update may be made of any position that has the value."""
+        """Record a document's export. An update may carry any position at which the document had the value."""
         place, value = (live.epoch, live.index), _shown(live) or b""
         self._shown[name, place] = value
         exports = None if live.instance is None else live.instance.exports
@@ -125,14 +131,17 @@ class Links(WorkloadChecker):
             self._check_order((name, live.epoch, source), live.index, place)
 
     def _check_order(self, link: tuple[Name, int, str], at: int, place: Place) -> None:
-        """Replicas may be behind, but a later command never brings an earlier position."""
+        """Check that a later command never has an earlier source position.
+
+        Replicas may lag, so commands arrive in any order.
+        """
         newest_at, newest = self._newest.get(link, (0, (0, 0)))
         if (at > newest_at and place < newest) or (at < newest_at and place > newest):
             raise Violation("links", f"{link} was at {place} by command {at}, and at {newest} by command {newest_at}")
         self._newest[link] = max((newest_at, newest), (at, place))
 
     def watch(self) -> None:
-        """Somebody watches each mirror from now on, so that it stays in memory and is up to date in the end."""
+        """Watch every mirror, so that it stays in memory and is up to date at the end of the run."""
         for name in [name for name in self._names if name[0] == SPACE]:
             self._watch(name)
 
@@ -140,7 +149,7 @@ class Links(WorkloadChecker):
         self.world.clients[0].perform(Work(self.world.now_ms, 0, Kind.WATCH, *name))
 
     def behind(self) -> list[str]:
-        """Documents that do not have what others export now. Those that were made since `watch` are watched too."""
+        """Documents whose linked values are stale. Also watches the mirrors that were created since `watch`."""
         if not self._linked:
             return []
         living = self._living()
@@ -156,7 +165,7 @@ class Links(WorkloadChecker):
         return late
 
     def _pauses(self, source: Name, value: bytes | None) -> bool:
-        """Whether this value of a source has come round a ring so often that its updates wait for long."""
+        """Whether this value has circulated in a cycle so often that its updates have a long backoff."""
         latest = self._latest.get(source)
         return latest is not None and latest.value == value and pause_after(latest.hops) > PAUSE_MS_MAX
 
@@ -170,7 +179,7 @@ class Links(WorkloadChecker):
                         try:
                             live = replica.cache.get(*name)
                         except StorageDamaged:
-                            continue  # rot that has not been read before
+                            continue  # latent corruption that the node has not read yet
                         if live.instance is not None:
                             found[name] = live
         return found
@@ -181,14 +190,14 @@ class Links(WorkloadChecker):
         for name, view in views.items():
             keys, shown = ([view["near"]], view["heard"]) if name[0] == ECHO else (view["keys"][:1], view["seen"])
             if any(source[1] in keys and self._pauses(source, shows) for _, source, shows in _lacking(living[name], living)):
-                continue  # nobody has waited for that update
+                continue  # the run did not wait for that update
             first = views.get((SPACE, keys[0])) if keys else None
             if shown != (None if first is None else first["number"]):
                 raise Violation("links", f"{'/'.join(name)} sees {shown} in {keys}, which shows {first}")
 
 
 def _lacking(live: LiveDocument, living: dict[Name, LiveDocument]) -> Iterator[tuple[str, Name, bytes | None]]:
-    """The links of a document that do not have what their source exports now: with that source, and its value."""
+    """A document's stale links, each with its source and the source's current export."""
     received = _received(live)
     for link, source in _sources(live).items():
         held, shows = received.get(link), _shown(living.get(source))
@@ -197,7 +206,7 @@ def _lacking(live: LiveDocument, living: dict[Name, LiveDocument]) -> Iterator[t
 
 
 def _sources(live: LiveDocument) -> dict[str, Name]:
-    """The documents that one links to, by the names of its links."""
+    """The sources of a document's links, by link name."""
     links = None if live.instance is None else live.instance.links
     return {} if links is None else {link: (SPACE, link.partition("/")[2]) for link in links.wanted}
 
@@ -209,6 +218,6 @@ def _shown(live: LiveDocument | None) -> bytes | None:
 
 
 def _received(live: LiveDocument) -> dict[str, Any]:
-    """The value that a document has of each source."""
+    """A document's linked value for each source."""
     links: Any = None if live.instance is None else live.instance.links
     return {} if links is None else dict(links._received.items())

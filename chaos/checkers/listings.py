@@ -1,7 +1,9 @@
-"""Listings: every document that certainly exists is listed, none twice, and in the order of keys within a shard. Positions
-are not older than what was known when the listing began, and not newer than what is committed.
+"""Checks listings of the documents in a space.
 
-Each page is read at its own moment. So a document that is created or deleted meanwhile may be listed or not.
+Every document that is known to exist is listed exactly once, in key order within its shard. A listed position is committed, and
+is no older than the position that was known when the listing began.
+
+Each page is read separately, so a document that is created or deleted during the listing may or may not appear.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Row(msgspec.Struct):
-    """A document in a listing."""
+    """One document in a listing: its key and position."""
 
     key: str
     epoch: int
@@ -28,7 +30,7 @@ class Row(msgspec.Struct):
 
 
 class Page(msgspec.Struct):
-    """One page of an answer."""
+    """One page of a listing response, with the token for the next page."""
 
     documents: list[Row]
     next_page_token: str
@@ -38,14 +40,15 @@ decode_page = msgspec.json.Decoder(Page).decode
 
 
 class Listings:
-    """Checks listings."""
+    """A checker that a listing contains every existing document once, in order and at an up-to-date position."""
 
     def __init__(self, world: World) -> None:
         self._world = world
 
     def began(self, space: str) -> dict[Name, Place]:
-        """A listing begins. Returns the documents that it must contain, with their lowest positions: those that were created
-        and that nobody has tried to delete.
+        """Return the documents that a listing must contain if it begins now, each with its lowest valid position.
+
+        These are the documents that were created and that no client has tried to delete.
         """
         history = self._world.history
         created = {call.name for call in history.calls if call.kind is Kind.CREATE and call.ok}
@@ -53,7 +56,7 @@ class Listings:
         return {name: place for name, place in history.told.items() if name[0] == space and name in created - doubtful}
 
     def ended(self, call: Call, known: dict[Name, Place], rows: Sequence[Row], pages: Sequence[int]) -> None:
-        """A listing is complete. known: what `began` returned. pages: the number of rows on each page."""
+        """Check a completed listing. known: the result of `began`. pages: the number of rows on each page."""
         space = call.name[0]
         shown = {(space, row.key): (row.epoch, row.index) for row in rows}
         if len(shown) < len(rows):

@@ -1,8 +1,8 @@
-"""Pages of indexes, and aggregates, that clients watch.
+"""Checks live queries: index pages and aggregates that clients watch.
 
-The first rows have everything that was acknowledged before. From then on a document that nobody deletes never has a lower
-number than before, and is missing only if it may be behind the end of the page. So no page lacks a part of the documents, or
-has an older one. In the end every page has what the documents say.
+The initial result reflects every write that was acknowledged earlier. After that, the number of a document that is not deleted
+never decreases, and the document is absent only if it may sort after the end of the page. A page is therefore never partial or
+stale. At the end of a run, every page matches the documents.
 """
 
 from __future__ import annotations
@@ -25,9 +25,12 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, eq=False)
 class LivePage:
-    """client: who watches. name: of the aggregate or index. pages: what was asked for, by the versions of the arguments.
+    """One client's watch of an aggregate or an index page, with the result that it has received.
 
-    known: the least number that each document has, as far as this client knows.
+    client: the watching client.
+    name: the name of the aggregate or index.
+    pages: the requested page for each version of the query arguments.
+    known: for each document, the lower bound on its number that this client knows.
     """
 
     client: str
@@ -41,19 +44,19 @@ class LivePage:
 
     @property
     def asked(self) -> dict[str, Any]:
-        """The page that is shown."""
+        """The arguments of the page that the client currently sees."""
         return self.pages[self.version]
 
 
 class LivePages(WorkloadChecker):
-    """See the module."""
+    """A checker that watched aggregates and index pages are complete, never regress, and converge to the documents' state."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.open: list[LivePage] = []
 
     def opened(self, page: LivePage) -> None:
-        """Somebody begins to watch. What is acknowledged by now must be in the first rows."""
+        """Record a new watch. Its initial result must reflect all writes that are acknowledged by now."""
         for call in self.world.history.calls:
             if call.kind is Kind.SEND and call.name[0] == SPACE and call.ok:
                 number = msgspec.json.decode(call.payload)["number"]
@@ -61,7 +64,7 @@ class LivePages(WorkloadChecker):
         self.open.append(page)
 
     def shown(self, page: LivePage, delta: Delta) -> None:
-        """A client is shown a change."""
+        """Apply and check a delta that a client receives."""
         place = (delta.epoch, delta.index)
         if delta.reset:
             page.view = msgspec.json.decode(delta.body)
@@ -84,7 +87,11 @@ class LivePages(WorkloadChecker):
         self._compare(page, {key: number for number, key in places}, places[-1] if page.view["next"] else None)
 
     def _compare(self, page: LivePage, numbers: dict[str, int], last: tuple[int, str] | None) -> None:
-        """numbers: of the documents that are shown. last: the place of the last row, if there are others behind it."""
+        """Check a page against the client's lower bounds.
+
+        numbers: the number of each document on the page.
+        last: the sort key of the last row, if more rows follow it.
+        """
         highest: dict[str, int] = {}
         owners: dict[str, set[str]] = {}
         doubtful = set()
@@ -114,17 +121,17 @@ class LivePages(WorkloadChecker):
         page.known.update({key: max(number, page.known.get(key, 0)) for key, number in numbers.items()})
 
     def documents(self) -> dict[str, Any]:
-        """The views of the documents that take part. Raises StorageDamaged."""
+        """The views of the documents that contribute to the aggregate. Raises StorageDamaged."""
         views = [self.world.final_view(name, self.world.clients[0].name) for name in self.world.aggregates.names]
         return {view["name"]: view for view in views if view is not None and view["number"]}
 
     def behind(self) -> list[str]:
-        """Pages that are not as the documents are now."""
+        """Pages that do not match the current state of the documents."""
         found = []
         try:
             documents = self.documents()
         except StorageDamaged:
-            return []  # rot that has not been read before
+            return []  # latent corruption that the node has not read yet
         for page in self.open:
             if page.view is None:
                 found.append(f"{page.client} has got nothing of {page.name}")

@@ -1,6 +1,7 @@
-"""New clients can write: no document remembers sessions that look newer than one that is made now, at whatever gateway.
+"""Checks that new clients can write through any gateway.
 
-Otherwise it would take the first message of a new client for a repeat that it has forgotten, and refuse it.
+A document's horizon for evicted sessions must not be ahead of a session that is created now. Otherwise the document would
+mistake a new client's first message for a retry from an evicted session, and reject it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from cluster.session.identity import AHEAD_MS_MAX
 
 
 class Newcomers(Checker):
-    """See the module."""
+    """A checker that no document would reject a newly created session as already evicted from its session table."""
 
     def finished(self) -> None:
         running = list(self.world.running())

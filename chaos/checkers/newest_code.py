@@ -1,9 +1,9 @@
-"""New code is seen at once: who reads or watches a document after a deployment never gets the view of older code.
+"""Checks that a read or watch that begins after a deployment never returns a view from older code.
 
-A deployment counts for a document when every running replica of its shard has compiled the code, and knows that a majority of
-the voters has; the versions before it too, through which older documents go. It does not matter how many nodes are down. A
-leader that knows of no such majority must not upgrade (`compiled_code`). It answers from the old code, as one does that still
-compiles.
+A deployment is in effect for a document once every running replica of its shard has compiled the code and knows that a majority
+of the voters has too. The same must hold for the earlier versions, through which older documents are upgraded. The number of
+nodes that are down is irrelevant. A leader that knows of no such majority must not upgrade (`compiled_code`); like a leader
+that is still compiling, it serves the old code.
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ SPACE = "ledger"
 
 
 class _Deployed(NamedTuple):
-    """A version that a document must get. nodes: the running processes, and what each knew. It knows more, or less, if a
-    connection broke since.
+    """The code version that a read must reflect, and the cluster state from which it was derived.
+
+    nodes: the running processes, each with the revision of its compilation state, which can change when a connection breaks.
     """
 
     version: int
@@ -38,13 +39,16 @@ class _Deployed(NamedTuple):
 
 
 class NewestCode(WorkloadChecker):
-    """See the module. bundles: all versions of the code, oldest first."""
+    """A checker that reads and watches that begin after a deployment use the new code.
+
+    bundles: all versions of the code, oldest first.
+    """
 
     def __init__(self, world: World, bundles: list[bytes]) -> None:
         super().__init__(world)
         self._codes = [code_hash(bundle) for bundle in bundles]
         self._since: dict[tuple[Name, int], dict[int, int]] = {}
-        """For each epoch of a document, the versions of its code, each by the index from which it had it."""
+        """For each epoch of a document: its code versions, by the index at which each took effect."""
         self._asked: dict[Hashable, _Deployed] = {}
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
@@ -58,7 +62,7 @@ class NewestCode(WorkloadChecker):
             self._since.setdefault((name, live.epoch + 1), {})[0] = version  # other replicas may be past an upgrade
 
     def asked(self, call: Call) -> None:
-        """A client begins a call."""
+        """Record the version that a linearizable read must reflect."""
         if call.kind is Kind.READ and call.consistency == Consistency.LINEARIZABLE:
             self._begin(call.number, call.name)
 
@@ -67,7 +71,7 @@ class NewestCode(WorkloadChecker):
             self._shown(call.number, call.name, call.place)
 
     def watched(self, client: str, watch: int, name: Name) -> None:
-        """A client opens a watch."""
+        """Record the version that a new watch must reflect."""
         self._begin((client, watch), name)
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:
@@ -80,7 +84,7 @@ class NewestCode(WorkloadChecker):
             self._asked[asker] = deployed
 
     def _shown(self, asker: Hashable, name: Name, place: Place) -> None:
-        """Somebody got a first view of a document, at `place`."""
+        """Check the code version of the first view that a read or watch returned, at `place`."""
         deployed = self._asked.pop(asker, None)
         versions = self._since.get((name, place[0]))
         if deployed is None or versions is None or self.world.divergences.differs(name, place[0]):
@@ -93,7 +97,7 @@ class NewestCode(WorkloadChecker):
         self.world.marks["first_views_of_new_code"] += 1
 
     def _deployed(self, name: Name) -> _Deployed | None:
-        """The newest version that any leader would give a document. None if it is the first, which was always there."""
+        """The newest version to which any leader would upgrade a document. None if that is the initial version."""
         running = [node for node in self.world.nodes.values() if node.up]
         replicas = [replica for node in running for replica in node.core.replicas.values() if replica.cache.owns(*name)]
         version = min(map(self._runnable, replicas), default=0)
@@ -102,7 +106,7 @@ class NewestCode(WorkloadChecker):
         return _Deployed(version, tuple((node.name, node.lives, node.core.programs.compilations.revision) for node in running))
 
     def _runnable(self, replica: ShardReplica) -> int:
-        """The last of the versions in a row that a replica has compiled, and a majority of its voters as far as it knows."""
+        """The last consecutive version that a replica has compiled and knows a majority of its voters to have compiled."""
         configuration, known = replica.raft.configuration, replica.programs.compilations
         for version, code in enumerate(self._codes[1:]):
             have = {member for member, node in configuration.places if known.has(node, code)}

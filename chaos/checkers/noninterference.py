@@ -1,7 +1,8 @@
-"""Non-interference: two worlds that differ only in values hidden from a viewer send it the same bytes at the same times.
+"""Checks non-interference: two runs that differ only in values hidden from a viewer send it the same bytes at the same times.
 
-The checker compares whole replies and deltas. It knows neither the secrets nor the protocol, so it also notices sums and order.
-Two controls show that the comparison means something: a world equals itself, and values that are shown make the worlds differ.
+The checker compares whole responses and deltas. It knows neither the secrets nor the protocol, so it also detects leaks through
+sums and ordering. Two controls validate the comparison: identical runs must match, and runs that differ in visible values must
+not.
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from chaos.sim.privacy.plan import CONTROL_SPACE, VIEWER
 from cluster.session.operations import Delta, Reply
 
 Channel = tuple[str, str, str]
-"""A space, a key or query, and the kind of event: Reply or Delta."""
+"""A space, a key or query, and the event type: Reply or Delta."""
 Arrival = tuple[float, bytes]
 NAMED_MAX = 12
-"""A violation names so many of the channels that differ."""
+"""The maximum number of additional differing channels that a violation lists."""
 
 
 class Transcript:
-    """Everything that the viewer has received in one world."""
+    """A timestamped record of every response and delta that the viewer received in one run of a privacy scenario."""
 
     def __init__(self) -> None:
         self.channels: defaultdict[Channel, list[Arrival]] = defaultdict(list)
@@ -44,13 +45,16 @@ class Transcript:
 
 
 class Noninterference:
-    """Compares each later world of a scenario with the first."""
+    """A checker that runs which differ only in hidden values send a viewer the same bytes at the same times.
+
+    It compares each later run (world) of a scenario with the first.
+    """
 
     def __init__(self) -> None:
         self._first: Transcript | None = None
 
     def judge(self, variant: int, transcript: Transcript) -> None:
-        """Take the transcript of a world that has ended. variant: 0 if it has the secrets of the first. Raises Violation."""
+        """Check the transcript of a finished world. variant: 0 if it has the same secrets as the first. Raises Violation."""
         if self._first is None:
             self._first = transcript
             return

@@ -1,10 +1,11 @@
-"""What is left of the history of a document whose old commands are deleted.
+"""Checks the history that remains after a document's old commands are deleted.
 
-It has no gap, reaches the document as it is, and begins with the record that the document had there. Nothing is deleted too
-early. Each row has marks of the document's chain before and after it, so rows with other commands would not fit together.
+The remaining history has no gaps, starts with the checkpoint at its first position, and ends at the document's current state.
+No command is deleted before it expires. Each row carries marks of the document's hash chain before and after it, so rows with
+different commands would not connect.
 
-With an archive, that has the rest: from the command that began the document on. Documents that came back from there have their
-last command again.
+If the cluster has an archive, it holds the rest, back to the command that created the document. A document that is loaded from
+the archive regains its last command.
 """
 
 from __future__ import annotations
@@ -32,11 +33,11 @@ if TYPE_CHECKING:
 
 ALL = 1 << 30
 BEGINNINGS = (CommandKind.CREATE, CommandKind.FORK, CommandKind.ERASE)
-"""What nothing is kept from before."""
+"""The kinds of commands that start a history: nothing before them is retained."""
 
 
 class OldHistory(Checker):
-    """See the module."""
+    """A checker that a truncated document history is contiguous, starts at a valid checkpoint, and was not truncated early."""
 
     def finished(self) -> None:
         archive = self.world.scenario.archive
@@ -56,7 +57,8 @@ class OldHistory(Checker):
         try:
             live = replica.cache.get(*name)
             first, epochs = history.first(document), history.epochs(document)
-            if any(self.world.divergences.differs(name, epoch) for epoch in range(live.epoch + 1)):  # the archive has all
+            # the archive has every epoch
+            if any(self.world.divergences.differs(name, epoch) for epoch in range(live.epoch + 1)):
                 return
             if first is None:
                 if live.index and not installed:
@@ -71,7 +73,7 @@ class OldHistory(Checker):
         except HistoryTrimmed as error:
             if not installed:
                 raise Violation("old history", f"{node.name}: {error.message}") from None
-            return  # others have deleted what was on its way, because here that takes longer than history is kept
+            return  # peers deleted the history during its transfer, which can outlast the short retention of simulated runs
         except (StorageError, CodeMissing):
             return  # the disk has a fault, or the node never needed the code
         if is_cut(first.body) and self.world.scenario.archive is not None and not installed:
@@ -102,7 +104,7 @@ class OldHistory(Checker):
             raise Violation("old history", f"{node.name} has {live.id} at {live.position}, and no history up to there")
 
     def _archived(self, document: DocumentId, own: StoredCommands) -> list[HistoryRow]:
-        """What the archive has from before a value, read as operators read it."""
+        """The archived history before the locally stored commands `own`, read through the same code that operators use."""
         rows: list[HistoryRow] = []
         store = self.world.archiving.store
         for epoch in read_older("", document, own, own.epoch, 0, 1, store).epochs:
@@ -113,7 +115,7 @@ class OldHistory(Checker):
         return rows
 
     def _check_time(self, node: SimulatedNode, name: Name, first: HistoryRow) -> None:
-        """Everything up to the first row was old when it was deleted, and so was that row. An erasure asks for no age."""
+        """Check that the first row, and so all deleted history, had expired. An erasure deletes history of any age."""
         erased = first.commands[0].kind == CommandKind.ERASE
         if erased or any(isinstance(fault, ClocksAhead) for fault in self.world.scenario.faults):
             return

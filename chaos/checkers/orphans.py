@@ -1,7 +1,7 @@
-"""In the end, replicas keep nothing for a watch or a stream that its gateway has ended.
+"""Checks that replicas eventually release all state for a watch or stream that its gateway has closed.
 
-Clients cannot see such an orphan, because the gateway drops what comes for it. But it keeps its document in memory, and counts
-towards the shard's limit of viewers.
+An orphaned watch is invisible to clients, because the gateway drops its events, but it pins its document in memory and counts
+toward the shard's viewer limit.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Orphans(Checker):
-    """See the module."""
+    """A checker that replicas do not leak watches or streams that their gateways have closed."""
 
     def behind(self) -> list[str]:
         replicas = [replica for node in self.world.running() for replica in node.core.replicas.values()]
@@ -36,11 +36,11 @@ class Orphans(Checker):
                 yield f"stream {key} in shard {replica.id}, which is closed"
 
     def _hears(self, replica: ShardReplica, key: StreamKey) -> bool:
-        """Whether a stream's gateway can tell the replica anything. A faulty leader is cut off for a whole phase."""
+        """Whether a stream's gateway can reach the replica. A faulty leader is unreachable for a whole phase."""
         faulty = self.world.avoided
         return faulty is None or faulty.name not in (key[0], replica.node)
 
     def _stream(self, key: StreamKey) -> LocalStream | None:
-        """A stream as its gateway has it. None if it is closed."""
+        """The gateway's state for a stream, or None if the stream is closed."""
         node = self.world.nodes[key[0]]
         return node.core.streams._streams.get(key[1]) if node.up else None

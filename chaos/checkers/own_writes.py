@@ -1,7 +1,7 @@
-"""Own writes: who watches a document sees what they have changed in it before the answer, or together with it.
+"""Checks read-your-writes for watches: a viewer sees its own change before the response, or together with it.
 
-Looked at where the gateway's node delivers: on their way to the client, events stay in order. A watch may be late while its
-leader changes. So may viewers who cannot take more; seeds in which that happens to everybody are left out.
+The check runs where the gateway's node delivers events, which stay in order from there to the client. A watch may lag during a
+leader change or under backpressure; seeds in which every viewer is under backpressure are skipped.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ if TYPE_CHECKING:
 
 
 CREDIT_BYTES_MIN: Final = 64 * 1024
-"""With so much credit for a watch, clients take what comes."""
+"""The flow-control credit at which a watch is not under backpressure."""
 
 
 class OwnWrites(Checker):
-    """See the module."""
+    """A checker that a client's watch reflects its own write no later than the write's acknowledgement."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._sent: dict[tuple[NodeId, int, int], Name] = {}
-        """By node, stream and id: the documents of messages that are not answered yet."""
+        """By node, stream and operation ID: the target document of each pending message."""
 
     def booted(self, node: SimulatedNode) -> None:
-        """A wiped node numbers its streams anew."""
+        """Drop the node's pending messages, because a wiped node reuses stream IDs."""
         self._sent = {at: name for at, name in self._sent.items() if at[0] != node.name}
 
     def submitted(self, node: SimulatedNode, stream: int, operations: list[Operation]) -> None:
-        """A gateway passes on what a client sent."""
+        """Record the messages that a gateway submits for a client."""
         if self.world.scenario.limits.watch_credit_bytes < CREDIT_BYTES_MIN:
             return
         for operation in operations:
@@ -44,7 +44,7 @@ class OwnWrites(Checker):
                 self._sent[(node.name, stream, operation.id)] = (operation.space, operation.key)
 
     def delivered(self, node: SimulatedNode, stream: int, events: list[Reply | Delta]) -> None:
-        """A client gets these events, in this order."""
+        """Check the acknowledgements that a client receives."""
         for event in events:
             name = self._sent.pop((node.name, stream, event.id), None) if isinstance(event, Reply) else None
             if isinstance(event, Reply) and name is not None and event.failure is None:
@@ -64,6 +64,6 @@ class OwnWrites(Checker):
                 raise Violation("own writes", f"a client of {node.name} is answered at {at} of {'/'.join(name)}")
 
     def _leaders(self, shard: ShardId) -> list[NodeId]:
-        """The nodes that believe that they lead a shard."""
+        """The nodes that consider themselves the leader of a shard."""
         held = [(node.name, node.core.replicas.get(shard)) for node in self.world.nodes.values() if node.up]
         return [name for name, replica in held if replica is not None and replica.leads]

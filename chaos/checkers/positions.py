@@ -1,7 +1,7 @@
-"""A position has one meaning within its epoch, even if replicas have diverged.
+"""Checks that a position identifies one state within its epoch, even if replicas have diverged.
 
-Until the difference is found, a diverged replica shows clients another past than the majority has. That cannot be prevented.
-But once a replica is outvoted, the document must not continue in an epoch in which a client was shown something else.
+Until a divergence is detected, the diverged replica unavoidably shows clients a different history from the majority's. Once
+that replica is outvoted, the document must not continue in an epoch in which a client saw a conflicting history.
 """
 
 from __future__ import annotations
@@ -13,16 +13,20 @@ from cluster.ids import Position
 
 
 class Shown(NamedTuple):
-    """An answer to a client. past: a list to which the document only appends, as it was at that position."""
+    """A document state that a client observed.
+
+    past: the contents of an append-only list in the document at that position.
+    """
 
     position: Position
     past: list[str]
 
 
 class ShownPositions:
-    """The answers that clients got from one document.
+    """The states of one document that clients observed, used to detect a position that is reused after a divergence.
 
-    outvoted: the epochs in which a majority decided against a replica. healed: those whose repair is complete.
+    outvoted: the epochs in which a majority outvoted a replica.
+    healed: the epochs whose repair is complete.
     """
 
     def __init__(self, name: str) -> None:

@@ -1,7 +1,7 @@
-"""Cursors and events.
+"""Checks presence cursors and ephemeral events.
 
-A viewer never sees a cursor that nobody has set, or one whose connection has gone for good. In the end every viewer sees the
-last cursor of every connection. An event is heard at most once, and only by the viewers that it is meant for.
+A viewer never sees a cursor that no client has set, or one whose connection is permanently gone. At the end of a run, every
+viewer sees the last cursor of every connection. An event is delivered at most once, and only to its intended recipients.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ Cursor = tuple[str, int]
 
 
 class Presence(WorkloadChecker):
-    """See the module."""
+    """A checker that viewers see the correct presence cursors, and that events reach only their recipients, at most once."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._shows: dict[tuple[str, int], int] = {}
-        """By client and watch: the cursor that it shows."""
+        """The current cursor of each client and watch."""
         self._ever: set[Cursor] = set()
         self._said: dict[int, tuple[str, bool]] = {}
-        """By number: who sent the event, and whether it is only for the sender."""
+        """By event number: the sender, and whether the event is addressed only to the sender."""
         self._heard: dict[tuple[str, int, Place], set[int]] = {}
         self._fields = {SPACE: FIELD, world.authored.name[0]: world.authored.presence_field}
 
@@ -48,7 +48,7 @@ class Presence(WorkloadChecker):
         return any(not cursors or operation["path"].split("/")[1] != cursors for operation in patch)
 
     def shows(self, client: str, watch: int, payload: bytes) -> None:
-        """A client sets its cursor. An empty payload removes it."""
+        """Record that a client sets its cursor. An empty payload removes it."""
         if not payload:
             self._shows.pop((client, watch), None)
             return
@@ -57,7 +57,7 @@ class Presence(WorkloadChecker):
         self._ever.add((self.world.principals[client], number))
 
     def asked(self, call: Call) -> None:
-        """A client sends a message that will be an event."""
+        """Record a message that will emit an event."""
         if call.name[0] == SPACE and call.kind is Kind.SEND:
             number: int = msgspec.json.decode(call.payload)["number"]
             self._said[number] = (self.world.principals[call.client], call.channel == "whisper")
@@ -87,7 +87,7 @@ class Presence(WorkloadChecker):
         self.world.marks["events_heard"] += 1
 
     def behind(self) -> list[str]:
-        """Viewers that do not see the present cursors yet."""
+        """Viewers that do not see the current cursors yet."""
         viewers = {
             (client.name, watch): name
             for client in self.world.clients

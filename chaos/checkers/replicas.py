@@ -1,9 +1,9 @@
-"""Equal positions have equal records, whether a replica got there by running the log, by a replay or by a snapshot.
+"""Checks that replicas have identical checkpoints at the same position, whether reached by the log, a replay or a snapshot.
 
-The chain of a document covers its whole history, so it is compared after every turn at little cost. Whole records, with
-sessions and their answers, are compared for some turns, after each installed snapshot, and at the end.
+A document's hash chain covers its whole history, so it is cheap to compare after every turn. Full checkpoints, including
+sessions and their results, are compared after some turns, after each snapshot installation, and at the end.
 
-Code is no part of a replica, so no replica counts as damaged because code has rotted.
+Code is not part of a replica, so corrupt code must not mark a replica as corrupt.
 """
 
 from __future__ import annotations
@@ -30,21 +30,24 @@ if TYPE_CHECKING:
 
 Key = TypeVar("Key", tuple[Name, Place], tuple[Name, Place, int])
 Known = dict[Key, tuple[str, bytes, bool]]
-"""What was seen first: by whom, and whether that replica had got a snapshot."""
+"""The first value seen for each key: the node, the value, and whether the replica had installed a snapshot."""
 
 RECORD_EVERY = 8
-"""The whole record is compared once in so many comparisons."""
+"""The number of chain comparisons per comparison of a full checkpoint."""
 
 
 class Replicas(Checker):
-    """See the module. newest: the highest position of each document that any replica has reached."""
+    """A checker that all replicas of a document have the same hash chain and checkpoint at the same position.
+
+    newest: the highest position of each document that any replica has reached.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.newest: dict[Name, Place] = {}
         self._chains: Known[tuple[Name, Place]] = {}
         self._records: Known[tuple[Name, Place, int]] = {}
-        """Where documents are shelved, also by the last entry: they leave and come back at one position."""
+        """With offloading, the key includes the last applied entry, because offloading and loading keep the position."""
         self._installed: set[tuple[NodeId, ShardId]] = set()
         self._touched: dict[tuple[int, Name], None] = {}
         self._looks = 0
@@ -81,7 +84,7 @@ class Replicas(Checker):
                     raise Violation("storage", f"{node.name} takes shard {replica.id} for damaged: {replica.health.cause}")
 
     def _left(self, node: SimulatedNode, child: ShardId, name: Name) -> None:
-        """Commands ran on a document in the turn in which it left its shard. Read its position from the new shard."""
+        """Read a document's position from the new shard, if commands ran on it in the turn in which a split moved it."""
         key = keys.record(keys.records_prefix(child, GENERATION), DocumentId(*name))
         value = node.disk.peek(Family.RECORDS, key)
         if value is not None and (Family.RECORDS, key) not in node.disk.rotten:
@@ -89,7 +92,7 @@ class Replicas(Checker):
             self.newest[name] = max(self.newest.get(name, NOWHERE), (record.epoch, record.index))
 
     def installed(self, node: SimulatedNode, replica: ShardReplica) -> None:
-        """A replica has installed a snapshot: each record must be the one that the log would have produced."""
+        """Check that each checkpoint in an installed snapshot equals the one that the log would have produced."""
         self._installed.add((node.name, replica.id))
         try:
             stored = RecordStore(node.disk, replica.id)
@@ -105,24 +108,24 @@ class Replicas(Checker):
             self._compare_stored(node.name, replica.id, name, body)
 
     def archived(self, base: str, shard: ShardId, records: Records) -> None:
-        """The archive has these records: each must be what replicas had at its position."""
+        """Check that each archived checkpoint equals the replicas' checkpoint at its position."""
         for stored, body in records:
             document = keys.document_of(stored)
             self._compare_stored(NodeId(base), shard, (document.space, document.key), body)
 
     def has_installed(self, who: NodeId, shard: ShardId) -> bool:
-        """Whether a node has got this shard by a snapshot, at any time."""
+        """Whether a node has ever installed a snapshot of this shard."""
         return (who, shard) in self._installed
 
     def kept(self, who: NodeId, shard: ShardId, name: Name, place: Place, body: bytes) -> None:
-        """A node has kept this record, to run the commands behind `place` from there."""
+        """Check the checkpoint that a node retains for replaying the commands after `place`."""
         record = decode_record(body)
         if (record.epoch, record.index) != place:
             raise Violation("old history", f"{who} keeps {name} at {record.epoch}.{record.index} instead of {place}")
         self._compare_stored(who, shard, name, body)
 
     def chain_at(self, name: Name, place: Place) -> bytes | None:
-        """The chain that a document had at this position; None if no replica was looked at there."""
+        """A document's hash chain at this position, or None if no replica was inspected there."""
         known = self._chains.get((name, place))
         return known[1] if known is not None else None
 
@@ -149,7 +152,7 @@ class Replicas(Checker):
             raise Violation("equal replicas", f"{first[0]} and {who} have different {what}s of {key[0]} at {key[1]}{contents}")
 
     def finished(self) -> None:
-        """All replicas on running nodes have the same records, byte for byte."""
+        """Check that all replicas on running nodes have the same checkpoints, byte for byte."""
         for node in self.world.running():
             for replica in node.core.replicas.values():
                 for name in self.world.documents_of(replica.id):
@@ -160,8 +163,8 @@ class Replicas(Checker):
         try:
             live = replica.cache.get(*name)
         except StorageDamaged:
-            return  # rot that has not been read before: the first read has the replica repaired before it answers
+            return  # latent corruption: the first read triggers a repair of the replica before it is served
         except CodeMissing:
-            return  # the document came with a snapshot, and this node fetches its code when it has to run it
+            return  # the document arrived in a snapshot, and this node fetches its code on first use
         if live.epoch or live.index:
             self._compare_record(node.name, replica.id, name, live.record())

@@ -1,7 +1,7 @@
-"""Secrets: a viewer is never sent what only another user may see, in any view, patch or answer.
+"""Checks that no view, patch or response contains another user's private data.
 
-Every secret names its owner. A command changes the owner and the text of a row together, so at every position a secret
-belongs to the owner that it names. Anybody else who receives it could never have been allowed to see it.
+Every secret names its owner. A command changes a row's owner and text together, so at every position a secret belongs to the
+owner that it names. Any other recipient is therefore a leak.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _SECRET = re.compile(rb"for (\w+@sim)")
 
 
 class Secrets(WorkloadChecker):
-    """See the module."""
+    """A checker that scans responses and deltas for private data that belongs to another user."""
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:
         if self.world.watches.name_of(client, watch)[0] == SPACE:

@@ -1,10 +1,11 @@
-"""What documents send each other.
+"""Checks messages (items) between documents, using coin transfers between `purse` documents as the workload.
 
-An item runs at most once, whatever happens to leaders, answers and documents. What its sender is told of it is true, and
-final: an item that did not run never will. None brings back a purse that was deleted. Once everything is healed, nothing is on
-its way, and there are as many coins as purses were created with. So no item is lost, and none comes back although it arrived.
+An item runs at most once, despite leader changes, lost responses and deleted documents. The outcome reported to its sender is
+true and final: an item that is reported as not run never runs. No item recreates a deleted purse. After all faults are healed,
+no item is in flight and the number of coins is conserved, so no item was lost, or both delivered and returned.
 
-A restore has the send of every delivery that it has, and the delivery of every conclusion. So it has as many coins, too.
+A restore that includes a delivery includes its send, and one that includes a conclusion includes its delivery. It therefore
+conserves coins too.
 """
 
 from __future__ import annotations
@@ -29,23 +30,23 @@ if TYPE_CHECKING:
 
 SPACE = "purse"
 COINS = 1_000
-"""A new purse has so many."""
+"""The initial number of coins in a purse."""
 
 
 class Sends(WorkloadChecker):
-    """See the module."""
+    """A checker that messages between documents run at most once, report their true outcome, and are never lost."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._used = any(work.space == SPACE for work in world.scenario.work)
         self._ran: dict[tuple[str, ItemId], tuple[int, int, int]] = {}
-        """By sender and item: where in which log it ran."""
+        """By sender and item: the log location at which the item ran."""
         self._fences: dict[tuple[str, str], tuple[int, int]] = {}
-        """By sender and target: what the last item ran with."""
+        """By sender and target: the fencing token of the last item that ran."""
         self._undone: set[tuple[str, ItemId]] = set()
-        """Items of which their senders were told that they did not run."""
+        """Items that were reported to their senders as not run."""
         self._told: dict[tuple[str, ItemId], tuple[int, int, int]] = {}
-        """By sender and item: where its sender was told what came of it."""
+        """By sender and item: the log location at which the sender learned the outcome."""
         self._made: dict[tuple[int, int, int], int] = {}
         """The coins of each creation, by its place in the log."""
         self._first: dict[str, tuple[int, int, int]] = {}
@@ -90,7 +91,11 @@ class Sends(WorkloadChecker):
             self._undone.add(item)
 
     def restored(self, ends: Mapping[int, int], records: Mapping[Name, DocumentCheckpoint]) -> None:
-        """A restore claims to be consistent. ends: the last entry of each shard. records: with epochs as before the restore."""
+        """Check a restore that claims to be consistent across shards.
+
+        ends: the last entry of each shard.
+        records: the restored checkpoints, with their epochs from before the restore.
+        """
 
         def has(place: tuple[int, int, int] | None) -> bool:
             return place is not None and place[1] <= ends.get(place[0], 0)
@@ -103,11 +108,11 @@ class Sends(WorkloadChecker):
                 raise Violation("sends", f"the restore has the conclusion of {sender, item}, and lacks its delivery at {place}")
 
     def behind(self) -> list[str]:
-        """Documents with something on its way."""
+        """Documents with items in flight."""
         return [f"{'/'.join(name)} has something on its way" for name, live in self._purses().items() if live.sends]
 
     def _purses(self) -> dict[Name, LiveDocument]:
-        """All that there are or were."""
+        """All purses, including deleted ones."""
         leaders = [
             (shard, replica)
             for node in (self.world.running() if self._used else ())
@@ -118,7 +123,7 @@ class Sends(WorkloadChecker):
         return {name: self.world.final_document(replica, name) for replica, name in names}
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Check that the number of coins is conserved."""
         living = [name for name, live in self._purses().items() if live.instance is not None]
         views = {name: self.world.final_view(name, self.world.clients[0].name) for name in living}
         coins, made = sum(view["coins"] for view in views.values()), sum(self._made.values())

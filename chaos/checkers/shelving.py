@@ -1,7 +1,10 @@
-"""No disk has lost what the archive does not have: wherever a stub is written, its pack can be read, and has the record. If the
-stub says so, it has the last row of the history, too.
+"""Checks that a document is in the archive before it is offloaded from a disk.
 
-That documents come back as they were is what all other checkers see: clients use them, and at the end of a run none is shelved.
+Whenever a stub replaces a checkpoint, its pack is readable and contains the checkpoint. If the stub refers to the last history
+row, the pack contains that too.
+
+The other checkers verify that offloaded documents are loaded unchanged: clients use them, and none is offloaded at the end of a
+run.
 """
 
 from __future__ import annotations
@@ -23,18 +26,18 @@ _PREFIX_BYTES = len(keys.records_prefix(ShardId(0), 0))
 
 
 class Shelving(Checker):
-    """See the module."""
+    """A checker that every stub of an offloaded document refers to an archived pack that contains the document's checkpoint."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.needed = world.scenario.archive is not None
         self._packs: dict[str, dict[bytes, bytes]] = {}
-        """Documents and their records, by the name of their pack."""
+        """By pack name: the checkpoint of each document."""
         self._rows: dict[str, dict[bytes, tuple[int, int]]] = {}
-        """The same with the places of last rows."""
+        """By pack name: the position of each document's last history row."""
 
     def stored(self, name: str, body: bytes) -> None:
-        """The store has a new pack."""
+        """Record the contents of a new pack."""
         pack = decode_pack(name, body, "")
         self._packs[name] = dict(pack.records)
         self._rows[name] = {stored: (epoch, first) for stored, epoch, first, _, _ in pack.rows}

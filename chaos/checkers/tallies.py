@@ -1,7 +1,6 @@
-"""What clients add to tallies: by messages of their sessions, and by additions that their nodes merge.
+"""Checks increments of tallies, whether they are sent as session messages or coalesced by a node.
 
-Each acknowledged addition counts exactly once, and every other one at most once. Whoever is answered at one position is told
-the same sum.
+An acknowledged increment counts exactly once, and any other at most once. All responses at one position report the same sum.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ TALLY = "views"
 
 
 class Tallies(WorkloadChecker):
-    """See the module."""
+    """A checker that a tally counts each acknowledged increment exactly once, and any other at most once."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -37,7 +36,7 @@ class Tallies(WorkloadChecker):
             self.world.marks["sums_run"] += 1
 
     def answered(self, call: Call) -> None:
-        """A client has got an answer."""
+        """Check that all responses at one position report the same sum."""
         if call.name[0] != SPACE or call.channel != TALLY or not call.ok or call.reply is None:
             return
         place = (call.name, call.place)
@@ -45,7 +44,7 @@ class Tallies(WorkloadChecker):
             raise Violation("tallies", f"{call} is told another sum than {self._told[place]!r}")
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Check that each tally lies between the acknowledged and the attempted increments."""
         for name in dict.fromkeys(call.name for call in self.world.history.calls if call.name[0] == SPACE):
             calls = [call for call in self.world.history.calls if call.name == name and call.channel == TALLY]
             least = sum(_amount(call) for call in calls if call.ok)
@@ -61,6 +60,6 @@ def _amount(call: Call) -> int:
 
 
 def _undone(call: Call) -> bool:
-    """Whether an addition that was refused has never counted."""
+    """Whether a rejected increment is known not to have been applied."""
     failure = None if call.reply is None else call.reply.failure
     return call.kind is Kind.ADD and failure is not None and failure.applied == "no"

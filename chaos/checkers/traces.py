@@ -1,6 +1,7 @@
-"""Traces: some commands of clients belong to one, and their contexts are in the log. All other checkers see no difference.
+"""Checks tracing: no process records a span twice.
 
-No process notes a step twice.
+The checker attaches trace contexts to some client commands. The contexts are stored in the log, and must not affect any other
+checker.
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 ONE_IN: Final = 8
-"""So many commands have a trace."""
+"""One in this many commands is traced."""
 
 
 class Traces(Checker):
-    """See the module."""
+    """A checker that enables tracing for a sample of commands and verifies that no process records a span twice."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._known: dict[NodeId, set[bytes]] = {}
-        """The spans of each process, by trace and own id."""
+        """The spans of each process, by parent context and span ID."""
         self._last = 0
 
     def booted(self, node: SimulatedNode) -> None:
@@ -35,11 +36,11 @@ class Traces(Checker):
         traces.spans = []
         traces.clock = lambda: (
             node.clock_ms
-        )  # the clock of slices ticks when it is read, and commands would seem to take longer
+        )  # the time-slice clock advances on every read, so using it would make commands appear slower
         self._known[node.name] = set()
 
     def submitted(self, node: SimulatedNode, stream: int, operations: list[Operation]) -> None:
-        """A gateway passes on what a client sent. Some of that has a trace from now on."""
+        """Attach trace contexts to a sample of the commands that a gateway submits."""
         for operation in operations:
             if operation.kind in COMMAND_KINDS:
                 self._last += 1

@@ -1,4 +1,4 @@
-"""Secrets that replaced stolen ones never reach the thief, and everybody else has the newest in the end."""
+"""Checks secret rotation after a node is stolen: the new secrets eventually reach every member, and never the attacker."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from cluster.ids import NodeId
 
 
 class Trust(Checker):
-    """See the module. Only the story `stolen-node` has secrets."""
+    """A checker that rotated cluster secrets reach every member but never a stolen node, in the `stolen-node` scenario."""
 
     def told(self, stolen: NodeId, name: NodeId, node: NodeId, secrets: str) -> None:
-        """A node has let in whoever stole `stolen`, under this name. It may not know yet that he is a thief. But it can have no
-        secrets for him then, and nobody new comes in through it.
+        """Check a join that `node` accepted under `name` from the attacker who holds the credentials of `stolen`.
+
+        The node may not know of the theft yet. In that case it must not return secrets or admit a new member.
         """
         if secrets or name != stolen:
             raise Violation("trust", f"{node} {'gives its secrets to' if secrets else 'lets in'} whoever stole {stolen}")

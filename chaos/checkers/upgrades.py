@@ -1,8 +1,8 @@
-"""Upgrades: each document goes through every version of its code once, and loses nothing on the way.
+"""Checks code upgrades: each document passes through every version once, without losing data.
 
-Other checkers compare the replicas. This one checks that the upgrades of a document follow one another, and that every
-upgrade hook has run once in the end. It also checks that no message runs on older code than it was checked against. There is
-one exception: the document was deleted meanwhile and created again by a leader that only knew older code.
+The upgrades of a document are consecutive, and by the end of a run each upgrade hook has run once. No message runs on older
+code than it was validated against, unless the document was deleted in the meantime and recreated by a leader that knew only
+older code. Other checkers compare the replicas.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ Life = tuple[Name, int]
 
 
 class Upgrades(WorkloadChecker):
-    """See the module. bundles: all versions of the code, oldest first. The first is deployed during warm-up."""
+    """A checker that each document is upgraded through consecutive code versions, once each. It also deploys those versions.
+
+    bundles: all versions of the code, oldest first. The first is deployed during warm-up.
+    """
 
     def __init__(self, world: World, bundles: list[bytes]) -> None:
         super().__init__(world)
@@ -89,7 +92,7 @@ class Upgrades(WorkloadChecker):
             raise Violation("upgrades", f"{what}: it became version {wanted + 1} twice")
 
     def finished(self) -> None:
-        """Every upgrade hook of a document has run once, and never saw fewer entries than the one before it."""
+        """Check that each upgrade hook of a document ran once, and saw at least as many entries as the previous hook."""
         for node in self.world.running():
             for replica in node.core.replicas.values():
                 for name in self.world.documents_of(replica.id) if replica.serves else ():
@@ -100,7 +103,7 @@ class Upgrades(WorkloadChecker):
         try:
             live = replica.cache.get(*name)
         except StorageDamaged:
-            return  # rot that has not been read before
+            return  # latent corruption that the node has not read yet
         if live.instance is not None:
             self._content(name, live.epoch, self._versions[live.code_hash])
 

@@ -1,10 +1,14 @@
-"""The exception for a broken promise."""
+"""The exception for a violated invariant."""
 
 from __future__ import annotations
 
 
 class Violation(Exception):
-    """Ends the run. checker: the kind of promise. what: how it was broken."""
+    """The error that a checker raises to fail a run when an invariant is violated.
+
+    checker: the name of the invariant.
+    what: a description of the violation.
+    """
 
     def __init__(self, checker: str, what: str) -> None:
         super().__init__(f"{checker}: {what}")

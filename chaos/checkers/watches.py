@@ -1,7 +1,9 @@
-"""Watches: a viewer gets a whole view, then patches that each begin where the last one ended. Positions never go back. All
-viewers see the same content at a position, and in the end every viewer has seen everything.
+"""Checks the deltas that watches deliver.
 
-A reset is allowed and counted: a viewer that is too far behind, or meets a new epoch, gets a whole view again.
+A viewer receives a full view, followed by patches that each start where the previous one ended. Positions never decrease. All
+viewers see the same content at a position, and every viewer has caught up by the end of a run.
+
+Resets are allowed and counted: a viewer receives a full view again if it lags too far or the epoch changes.
 """
 
 from __future__ import annotations
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class _Viewer:
+    """The client-side state of one watch: its view and position, and the reason why it ended (`over`), if it has."""
+
     name: Name
     place: Place = NOWHERE
     view: Any = None
@@ -33,14 +37,17 @@ class _Viewer:
 
 
 class Watches(Checker):
-    """See the module."""
+    """A checker that rebuilds each viewer's view from its deltas, and verifies that it matches the document."""
 
     def __init__(self, world: World, answers: Answers) -> None:
         super().__init__(world)
         self._answers = answers
         self._viewers: dict[tuple[str, int], _Viewer] = {}
         self._patched: tuple[Any, bytes, Any] = (None, b"", None)
-        """The last view that was patched, the patch, and the result. In a crowd, thousands in a row have the same."""
+        """A cache of the last (view, patch, result).
+
+        In a watch group, thousands of consecutive viewers apply the same patch.
+        """
 
     def opened(self, client: str, watch: int, name: Name) -> None:
         self._viewers[(client, watch)] = _Viewer(name)
@@ -50,7 +57,7 @@ class Watches(Checker):
         return self._viewers[(client, watch)].name
 
     def view_of(self, client: str, watch: int) -> Any:
-        """What a viewer sees. None if it has got nothing yet."""
+        """A viewer's current view, or None if it has not received one yet."""
         return self._viewers[(client, watch)].view
 
     def place_of(self, client: str, watch: int) -> Place:
