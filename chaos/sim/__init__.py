@@ -1,92 +1,92 @@
-"""The simulator: a whole cluster in one thread, with simulated time, network, disks, clocks and processes.
+"""The deterministic simulator: a whole cluster in one thread, with simulated time, network, disks, clocks and processes.
 
-The pump and everything below it are the real code, and so are both halves of the session protocol. Races of threads,
-RocksDB, gRPC and the kernel's TCP are not simulated; `chaos.live` tests those with real processes.
+The node core and everything below it are production code, as are both sides of the session protocol. Thread races, RocksDB,
+gRPC and the kernel's TCP stack are not simulated; `chaos.live` tests those with real processes.
 
 One run:
-    scenario.py             draws everything that a seed decides: limits, operations, faults
-    run.py                  the phases of a run and its verdict
-    world.py                simulated time, the heap of events, and the parts of a run
-    observer.py             the events that these parts hear of
-    quiescence.py           the last phase before the audit: every replica must fall asleep
+    scenario.py             generates everything that a seed determines: limits, operations, faults
+    run.py                  the phases of a run and its outcome
+    world.py                simulated time, the event queue, and the components of a run
+    observer.py             the events that these components receive
+    quiescence.py           the last phase before the audit: every replica must quiesce
 
 The simulated cluster:
-    node.py                 a node: the real pump on a simulated disk and simulated clocks
-    slow_loader.py          its analysis of code, which takes time
-    disk.py                 its disk, which can lose, damage and refuse data
-    store.py                the object store of its archive, which fails, too
+    node.py                 a node: the real node core on a simulated disk and simulated clocks
+    slow_loader.py          its compilation of code, which takes simulated time
+    disk.py                 its disk, which can lose, corrupt and reject data
+    store.py                the archive's object store, with injected faults
     network.py              connections between nodes
     clients.py              client sessions and unary calls
-    cashiers.py             functions that answer documents, with the real code of workers
-    gateway.py              their streams, with the real session of the gateway
-    membership.py           joining and leaving, with the real coroutines
-    gossip.py               gossip, with the real core
-    secrets.py              secrets, and what a node proves with them
-    event_loop.py           an event loop on simulated time for these coroutines
+    cashiers.py             worker processes that answer asks, using the real worker code
+    gateway.py              client streams, served by the real gateway session
+    membership.py           joining and leaving, using the real coroutines
+    gossip.py               gossip, using the real protocol core
+    secrets.py              cluster secrets and node authentication
+    event_loop.py           an event loop that runs these coroutines on simulated time
     randomness.py           the random streams of a seed
     guard.py                forbids real clocks, sockets, threads and global randomness during a run
 
 Faults:
     faults.py               all kinds of faults, as data
-    fault_plan.py           draws the faults of a seed
-    injector.py             begins and ends them
-    buggify.py              makes nodes do ordinary things early, late or in small pieces
-    bounds.py               makes constants tiny that only thousands of shards or documents would reach
-    divergence.py           documents that are made to differ between replicas
+    fault_plan.py           generates the faults of a seed
+    injector.py             starts and ends faults
+    buggify.py              makes nodes do routine work early, late or in small pieces
+    bounds.py               shrinks limits that only thousands of shards or documents would otherwise reach
+    divergence.py           documents whose replicas diverge on purpose
     faulty_leader.py        a leader that stays faulty after everything else is healed
-    filled_disks.py         a leader that dies while all disks are full
-    gateway_partition.py    a gateway and a leader that stay cut off from each other
-    gathering.py            clients that are all at one gateway, and spread again
-    power_cuts.py           a node without peers that loses its power
-    connection_flood.py     strangers who take all files that a node may open
-    counted_work.py         what nodes do for users who may cost them little
-    overload.py             a crowd that asks a leader for more than it can do
+    filled_disks.py         a leader that crashes while all disks are full
+    gateway_partition.py    a lasting partition between a gateway and a leader
+    gathering.py            rebalancing of clients that are all connected to one gateway
+    power_cuts.py           power failures on a single-node cluster
+    connection_flood.py     unauthenticated clients that exhaust a node's file descriptors
+    counted_work.py         bounds on the work that requests may cause
+    overload.py             clients that overload a leader
 
 Clients and operators:
-    workload.py             draws what clients do
+    workload.py             generates client operations
     crowds.py               thousands of viewers of one document
-    greed.py                a crowd or a greedy user whose messages take long
-    following.py            a client that follows all documents of a space
-    watchers.py             clients that watch pages of them
-    remains.py              documents in WebAssembly
-    random_documents.py     document classes drawn from the seed
+    greed.py                expensive messages from many users, or from one greedy user
+    following.py            a client that consumes the feed of a space
+    watchers.py             clients that watch aggregates and index pages
+    remains.py              WebAssembly documents
+    random_documents.py     document classes generated from the seed
     authored.py             the chaos test of an author's document
     operator.py             moves replicas and transfers leadership
     space_settings.py       changes the limits of a space
-    payments.py             pays for a space until its balance is used up
+    payments.py             prepays a space and exhausts its balance
     operator_edits.py       repairs and forks documents
-    erasures.py             erases documents, or their past
-    uploading.py            clients with large files
-    orders.py               what these two order, with the answers that they expect
-    thaws.py                thaws documents that are frozen
+    erasures.py             erases documents or their history
+    uploading.py            clients that upload large files
+    orders.py               operator requests with known expected responses
+    thaws.py                thaws frozen documents
     splits.py               splits shards
     placement.py            events for the placement controller
     late_deployment.py      deploys new code during the run
-    rollouts.py             gives new code to some documents, then to all, and rolls it back
-    older_code.py           begins with code of release 0.2, and raises the log's semantics
-    old_code.py             deploys until a timeline has forgotten code that documents need
-    access_changes.py       revokes tokens, and replaces the keys of an issuer
-    impatience.py           ends watches while their gateway looks for the next leader
-    late_items.py           brings what documents send each other again, late
-    late_repeats.py         repeats calls whose idempotency keys are forgotten
-    days.py                 stories of machines that join, leave and die
+    rollouts.py             rolls out new code to some documents, then to all, and rolls it back
+    older_code.py           starts with code from release 0.2, and raises the log's semantics version
+    old_code.py             deploys until a space's timeline no longer lists code that documents need
+    access_changes.py       revokes tokens and replaces an issuer's keys
+    impatience.py           closes watches while their gateway fails over to a new leader
+    late_items.py           delivers late duplicates of messages between documents
+    late_repeats.py         retries calls whose idempotency keys were evicted
+    days.py                 membership scenarios in which machines join, leave and die
 
-The end of a cluster with an archive:
-    restoring.py            a new cluster begins with the archive of a lost one
-    bare_admin.py           runs `moot shards recover` against such a node, or those of a test
+Restoring a lost cluster:
+    restoring.py            restores a new cluster from the archive of a lost one
+    bare_admin.py           runs `moot shards recover` against node cores without a gateway
     lone_node.py            a node that runs alone, without faults
 
-Losses that only an operator can repair:
+Failures that only an operator can repair:
     disasters/              runs with their own workload and checkers
 
-Two worlds that a viewer must not tell apart:
-    privacy/                scripted episodes that run twice with other secrets
+Non-interference:
+    privacy/                scripted scenarios that run twice with different secrets
 
 Many runs:
     batch.py                runs many seeds
-    days_batch.py           runs each story of `days.py` with many seeds
-    shrink.py               makes a failing scenario small
-    coverage.py             counts the rare events that a run has met
-    raft_coverage.py        counts the rare paths of Raft that a run has taken
+    days_batch.py           runs each scenario of `days.py` with many seeds
+    shrink.py               minimizes a failing scenario
+    coverage.py             counts the rare events that a run has reached
+    raft_coverage.py        counts the rare Raft code paths that a run has taken
     report.py               formats results
 """

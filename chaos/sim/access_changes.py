@@ -1,7 +1,7 @@
-"""Operators change who is let in while faults happen: they revoke tokens, and take over the keys of an issuer.
+"""Changes access settings during faults: an operator revokes tokens and overrides an issuer's keys.
 
-Nodes that have asked the issuer for its keys bring them to the system document at any time, also late. What has to hold then is
-checked by `chaos.checkers.access`.
+Nodes that have fetched the issuer's keys may submit them to the system document at any time, even late. `chaos.checkers.access`
+checks the result.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SHARE = 0.3
-"""Share of seeds in which this happens."""
+"""Share of seeds with access changes."""
 AUTHORITY = "acme"
 ISSUER = "https://login.example"
 USERS = tuple([f"u{number}@{AUTHORITY}" for number in range(4)])
@@ -33,7 +33,7 @@ _OPERATOR = str(Principal("operator", "moot"))
 
 
 class AccessChanges(Observer):
-    """Makes the changes of one run, if the seed draws that."""
+    """A simulated operator that revokes tokens and replaces an issuer's keys, in the seeds that enable it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -45,7 +45,7 @@ class AccessChanges(Observer):
         self.world.after(self._source.uniform(50.0, SAFETY_MS / 4), "call", self._add)
 
     def unfinished(self) -> list[str]:
-        """Changes without an answer."""
+        """Changes that still await a response."""
         return [f"{self._waiting} changes of access are unanswered"] if self._waiting else []
 
     def _add(self) -> None:
@@ -84,5 +84,5 @@ class AccessChanges(Observer):
 
 
 def _fetched(number: int) -> tuple[SigningKey, ...]:
-    """The keys of the issuer at some time."""
+    """The keys that fetch number `number` returns from the issuer."""
     return (SigningKey(f"k{number}", "RS256", b"of the issuer"),)

@@ -1,10 +1,9 @@
-"""An author's chaos test in a simulated cluster: its actors are the clients, and its checks look at one document.
+"""Runs an author's chaos test in a simulated cluster. Its actors are the clients, and its checks inspect one document.
 
-The other checkers watch this document as well. They check Moot, so whatever the author's code raises or refuses is no bug for
-them.
+The other checkers observe this document too. They test Moot itself, so they ignore errors and refusals from the author's code.
 
-The state is checked once at every position, in order: before the next command runs, on whichever replica gets there first, and
-after each turn.
+The document's state is checked once at every position, in order, on the first replica to reach it: before the next command
+runs, and after each turn.
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ if TYPE_CHECKING:
 KEY: Final = "document"
 ENDED: Final = "ended "
 REACHED: Final = "reached "
-"""Marks of messages, each with its outcome, and of what tests say that they have reached, begin so."""
+"""Prefixes of the coverage marks for message outcomes and for the labels that a test reports as reached."""
 _TOLD: Final = {
     "actor": "{who} {what}",
     "fault": "fault: {what}",
@@ -78,26 +77,29 @@ _TOLD: Final = {
     "leads": "{who} leads {what}",
     "heal": "all faults end",
 }
-"""How an author reads the notes of a run, by their kind."""
+"""The format of each kind of event in the log that the author reads."""
 LATE: Final = 0.5
-"""Share of runs in which leaders look late at what is due. Otherwise alarms nearly always come before messages."""
+"""Share of runs in which leaders fire alarms late. Otherwise alarms would nearly always precede messages."""
 TICK_MS: Final = 10.0
-"""Where a test lasts longer than its run, time passes for the document in steps that are so far apart."""
+"""The interval between skips of document time, for a test whose duration exceeds the run."""
 LATE_STEP_MS: Final = 100.0
-"""How much passes in a step while an alarm is due and has not rung."""
+"""The size of a time skip while an alarm is due but has not fired."""
 WAITS_MS: Final = 8_000.0
-"""So long after a run began time waits for alarms. A document may have thousands of them: then some are late."""
+"""How long into a run time skips wait for alarms. A document may have thousands of alarms; the rest then fire late."""
 LOOK_MS: Final = 100.0
 UNDERWAY_MS: Final = 300.0
-"""No time is skipped while an answer is on its way, unless that takes longer."""
+"""The longest that time skips are suspended while a worker's answer is in flight."""
 CREATED_MS: Final = 10_000.0
-"""A document is created within this time, because nothing fails yet."""
+"""The deadline for creating the document, which happens before any fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class AuthoredPlan:
-    """An author's test, and what its actors do in one run. versions: of its document. later_ms: when the later ones come.
-    spaces: see `spaces_of`.
+    """The plan for one run of an author's chaos test: its declaration, code versions and actor steps.
+
+    spaces: the bundles to deploy (see `spaces_of`).
+    versions: the versions of the document's code.
+    later_ms: when each version after the first is deployed.
     """
 
     declaration: Declaration
@@ -116,16 +118,17 @@ def plan_of(declaration: Declaration, seed: int) -> AuthoredPlan:
 
 
 def note_reached(marks: Iterable[str], reached: Reached) -> None:
-    """Read what runs came to from their marks."""
+    """Add the messages and labels that runs have reached, according to their coverage marks, to `reached`."""
     done = f" {DONE}"
     reached.messages |= {mark[len(ENDED) : -len(done)] for mark in marks if mark.startswith(ENDED) and mark.endswith(done)}
     reached.labels |= {mark[len(REACHED) :] for mark in marks if mark.startswith(REACHED)}
 
 
 class Authored(Observer):
-    """Runs the author's test, if the scenario has one.
+    """The driver of an author's chaos test in a simulated run. It is inactive if the scenario has no such test.
 
-    log: what happened, for the author. found: the state or the view that failed a check.
+    log: the events of the run, formatted for the author.
+    found: the state or view that failed a check.
     """
 
     def __init__(self, world: World) -> None:
@@ -139,28 +142,28 @@ class Authored(Observer):
         self._plan = world.scenario.authored
         space, key = (SPACE, "") if self._plan is None else (next(iter(self._plan.spaces)), self._plan.declaration.key)
         self.name: Name = (space, key or KEY)
-        """Of the document."""
+        """The space and key of the document under test."""
         self._in_key = b"%b\0%b\0" % (self.name[0].encode(), self.name[1].encode())
-        """In the keys of its history."""
+        """The bytes that identify the document in its history keys."""
         self._checked: Place = NOWHERE
         self._told: Place = NOWHERE
-        """The next position whose alarm or answer is not in the log yet."""
+        """The next position whose alarm or answer has not been added to `log`."""
         self._seats: list[_Seat] = []
         self._calls: list[Call] = []
         self._late = False
-        """Whether all leaders look late at what is due."""
+        """Whether all leaders fire alarms late."""
         self._waiting = 0
-        """Deployments that are on their way."""
+        """The number of deployments in flight."""
         self._underway_ms = 0.0
-        """For how long some answer has been on its way."""
+        """How long workers have continuously had an answer in flight."""
         self._passed_ms = 0.0
-        """How much of the time has passed for which the test lasts."""
+        """How much of the test's duration has elapsed."""
         self._due: dict[DocumentId, tuple[Position, float]] = {}
-        """The newest position of each document that was seen, and when something is due there."""
+        """The newest observed position of each document, and its next deadline at that position."""
         self._rows: dict[Place, HistoryRow] = {}
-        """The document's log as nodes wrote it: their own histories may be trimmed or rotten later."""
+        """The document's history as nodes wrote it. Their own copies may later be truncated or corrupted."""
         self._settled = -1
-        """How many rows there were when it was last found out which messages took effect."""
+        """The number of history rows when the effects of messages were last determined."""
         if self._plan is not None:
             for version in self._plan.versions:
                 self.refusals |= version.refusals
@@ -201,7 +204,7 @@ class Authored(Observer):
             self._pass_time()
 
     def _pass_time(self) -> None:
-        """Let time pass for the document: in the pauses of the test, and in the end until functions are tried again."""
+        """Advance document time: during the test's pauses, and afterwards until worker functions are retried."""
         assert self._plan is not None
         world, lasts_ms, workers = self.world, self._plan.declaration.lasts_ms, self._workers
         ran_ms = world.now_ms - world.began_ms
@@ -217,7 +220,7 @@ class Authored(Observer):
             world.after(TICK_MS, "call", self._pass_time)
 
     def _skip(self, step_ms: float, ran_ms: float) -> None:
-        """Let time pass at once, but not beyond what is due next: that comes first, as in an hour that takes an hour."""
+        """Skip time forward, but not past the next deadline, so that events keep the order that they have in real time."""
         world, timetable = self.world, self._workers.timetable
         due_ms = self._until_due_ms()
         if ran_ms < WAITS_MS:
@@ -231,12 +234,12 @@ class Authored(Observer):
 
     @property
     def _working(self) -> bool:
-        """Whether a worker has something to do, for which there is time."""
+        """Whether a worker has pending work and time left to do it."""
         assert self._plan is not None
         return self._workers.busy and self._passed_ms < self._plan.declaration.lasts_ms + AFTERWARDS_MS
 
     def _until_due_ms(self) -> float:
-        """How long it takes until something of a document is due."""
+        """The time until the next deadline of any document."""
         times_ms: dict[ShardId, float] = {}
         for node in self.world.running():
             for shard, replica in node.core.replicas.items():
@@ -261,7 +264,7 @@ class Authored(Observer):
         self.world.note("actor", "a later version", "is deployed")
 
     def unfinished(self) -> list[str]:
-        """Names the things that the run still waits for."""
+        """Describe what the run still waits for."""
         found = [f"{seat.actor.who} waits for an answer" for seat in self._seats if seat.busy]
         if self._plan is not None and self._passed_ms < self._plan.declaration.lasts_ms:
             found.append("time passes for the document")
@@ -270,7 +273,7 @@ class Authored(Observer):
         return found + ([f"{self._waiting} deployments are on their way"] if self._waiting else [])
 
     def settled(self) -> None:
-        """All faults are over and everything is answered. Wait for what must come to hold. Raises Violation if it does not."""
+        """Wait for the test's `eventually` checks, once faults have ended and all calls are complete. Raises Violation."""
         if self._plan is None or not self._plan.declaration.eventually:
             return
         run = Run([seat.actor for seat in self._seats], self._calls)
@@ -296,28 +299,28 @@ class Authored(Observer):
         return True
 
     def _newest(self) -> LiveDocument | None:
-        """The document at a replica that has come furthest. None if no node has one now."""
+        """The document at the most advanced replica, or None if no node currently has it."""
         found: list[LiveDocument] = []
         for node in self.world.running():
             replica = node.core.replicas.get(node.core.router.shard_of(*self.name))
             if replica is not None:
-                with suppress(CodeMissing, StorageDamaged):  # others have it whole
+                with suppress(CodeMissing, StorageDamaged):  # other replicas have an intact copy
                     found.append(replica.cache.get(*self.name))
         return max(found, key=lambda live: (live.epoch, live.index), default=None)
 
     def heal(self) -> None:
-        """All faults end."""
+        """Stop delaying alarms, because all faults have ended."""
         self._late = False
 
     def noted(self, kind: str, who: str, what: str) -> None:
-        """The world has noted something. Authors are told what users do, and what fails."""
+        """Add a user action or a fault to the author's log."""
         if self._seats and kind in _TOLD:
             passed_ms = self.world.now_ms - self.world.began_ms
             told = self._fault(what) if kind == "fault" else what
             self.log.append(f"{passed_ms:7.0f} ms  {_TOLD[kind].format(who=who, what=told)}")
 
     def _fault(self, what: str) -> str:
-        """A fault in a few words: its kind, whom it concerns, and when it ends."""
+        """Summarize a fault: its kind, its target, and when it ends."""
         span, kind, *details = what.split()
         begins, _, ends = span.partition("..")
         told = [kind.replace("_", " ")]
@@ -328,14 +331,14 @@ class Authored(Observer):
                 told.append(f"of {value if name == 'node' else f'shard {value}'}")
         return " ".join([*told, *([f"until {ends} ms"] if ends != begins else [])])
 
-    # -- what the world tells ----------------------------------------------------------------------------------------
+    # -- observer events ---------------------------------------------------------------------------------------------
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space == self.name[0]:
             live = node.core.replicas[shard].cache.peek(*self.name)  # type: ignore[index]
             self._check(live)
             if live is None or command.key != self.name[1] or (live.epoch, live.index) < self._told:
-                return  # another replica has told it
+                return  # already logged from another replica
             if told := handler_of(live, command.kind, command.payload):
                 self._told = (live.epoch, live.index + 1)
                 self.world.note("actor", *told.split(" ", 1))
@@ -345,7 +348,8 @@ class Authored(Observer):
             if self._late and late_alarms(node, replica, self.world.streams.named("authored/late")):
                 node.core.replica_changed(replica, node.clock_ms)
             self._check(replica.cache.peek(*self.name))
-            for live in replica.cache._documents.values():  # they may have left the memory when time is to pass
+            # record deadlines now: documents may be evicted before the next time skip
+            for live in replica.cache._documents.values():
                 if live.id not in self._due or self._due[live.id][0] < live.position:
                     self._due[live.id] = (live.position, math.inf if live.due_ms is None else live.due_ms)
 
@@ -353,11 +357,11 @@ class Authored(Observer):
         if call.name == self.name:
             assert call.reply is not None
             seat = self._seat_of(call.client)
-            # What is no part of a session may be answered after a restart, for a program that is gone.
+            # A unary call may complete after a restart, when the client process that made it no longer exists.
             seat.answered(call.reply if call.client == seat.client else asker_gone())
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:
-        """A client has got a new view."""
+        """Run the test's view checks on a client's new view."""
         if self.world.watches.name_of(client, watch) == self.name:
             assert self._plan is not None
             seat = self._seat_of(client)
@@ -384,11 +388,11 @@ class Authored(Observer):
         self.world.marks[f"{REACHED}{what}"] += 1
 
     def sent(self, call: Call) -> None:
-        """An actor sends a message."""
+        """Record a message that an actor sends."""
         self._calls.append(call)
 
     def _check(self, live: LiveDocument | None) -> None:
-        """Check a position, unless another replica has been there."""
+        """Check the invariants at a position, unless they were already checked on another replica."""
         if live is None or live.instance is None or (live.epoch, live.index) <= self._checked:
             return
         assert self._plan is not None
@@ -409,7 +413,7 @@ class Authored(Observer):
 
     def _all_workers(self, declaration: Declaration) -> Workers:
         world = self.world
-        ahead_ms = world.true_wall_ms - world.now_ms - world.passed_ms  # the clock itself has no fractions
+        ahead_ms = world.true_wall_ms - world.now_ms - world.passed_ms  # the wall clock has only whole milliseconds
         timetable = Timetable(
             lambda: ahead_ms + world.now_ms + world.passed_ms, lambda delay_ms: world.after(delay_ms, "call", self._on_time)
         )
@@ -429,7 +433,7 @@ class Authored(Observer):
         UnaryCall(self.world, self.world.streams.named(f"authored/{key.hex()}"), operation, answered).start()
 
     def end(self) -> None:
-        """The run is over. A check may have failed at what a message did before its sender had the answer."""
+        """Log the calls still in flight, because a message may have failed a check before its sender got the response."""
         for seat in self._seats:
             if seat.open_call is not None:
                 self.noted("actor", seat.actor.who, f"{seat.open_call} is on its way")
@@ -437,15 +441,15 @@ class Authored(Observer):
             self._workers.end()
 
     def asks(self, who: str, seen: Place) -> Sequence[OpenAsk]:
-        """What the document asks somebody now. Nothing if they have not seen its newest state: rules rely on both."""
+        """The document's open asks to a principal. Empty if its view is stale, because rules rely on both being consistent."""
         newest = self._newest()
         return [] if newest is None or seen < (newest.epoch, newest.index) else newest.open_asks(Principal.parse(who))
 
 
 class _Seat:
-    """One actor with its client. See `cluster.chaos.actor.Seat`.
+    """The adapter between one actor of an author's test and its simulated client. Implements `cluster.chaos.actor.Seat`.
 
-    It does one thing at a time: a step that comes while it waits for an answer is left out.
+    The actor performs one step at a time: a step that is due while it waits for a response is skipped.
     """
 
     def __init__(self, authored: Authored, world: World, plan: AuthoredPlan, number: int) -> None:
@@ -478,7 +482,7 @@ class _Seat:
 
     @property
     def client(self) -> str:
-        """The name of the present client. It gets a new one with each restart."""
+        """The name of the current client, which changes with each restart."""
         return self._client.name
 
     @property
@@ -491,7 +495,7 @@ class _Seat:
         return self._authored.asks(self.actor.who, self._place)
 
     def take(self, step: Step) -> None:
-        """Begin a step, unless the last one goes on. The actor opens its window first, if that is closed."""
+        """Start a step, unless the previous one is still running. If the actor has no view, it first opens a watch."""
         if self.busy:
             return
         if self.view is not None:
@@ -501,7 +505,7 @@ class _Seat:
         self._client.perform(self._work(Kind.WATCH))  # no effect if the client is waiting for its first view
 
     def entered(self) -> None:
-        """The window is open, or the gate has refused to open it."""
+        """Start the pending step, now that the watch is open or the gate has denied it."""
         step, self._entering = self._entering, None
         if step is not None:
             self.busy = True
@@ -521,7 +525,7 @@ class _Seat:
         self.open_call = call
         self._authored.sent(call)
         work = self._work(*operation_of(call))
-        if call.request or work.kind is Kind.ANSWER:  # it is no part of a session
+        if call.request or work.kind is Kind.ANSWER:  # sent outside the session
             self._world.after(0.0, "work", replace(work, unary=True))
         else:
             self._client.perform(work)
@@ -534,7 +538,7 @@ class _Seat:
         return Work(self._world.now_ms, self._number, kind, *self._authored.name, channel, payload)
 
     def answered(self, reply: Reply) -> None:
-        """The answer to the last message is there. The rule goes on as soon as the client has dealt with it."""
+        """Complete the pending call. The rule resumes as soon as the client has processed the response."""
         call, self.open_call = self.open_call, None
         assert call is not None
         assert self._task is not None

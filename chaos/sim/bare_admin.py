@@ -1,6 +1,6 @@
-"""Runs `moot shards recover` against bare pumps: those of a lone node, or of a test. They have no gossip and no gateway.
+"""Runs `moot shards recover` against bare node cores, which have neither gossip nor a gateway.
 
-The procedure and the methods of AdminService that it calls are the real ones.
+The cores belong to a `LoneNode` or to a test. The procedure and the AdminService methods that it calls are production code.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Result = TypeVar("Result")
 
 
 class BareNode(Protocol):
-    """A running pump, with what its owner must do for it."""
+    """The interface to a node core that runs without a gateway or gossip, and whose owner drives its turns."""
 
     core: NodeCore
     engine: Any
@@ -41,12 +41,17 @@ class BareNode(Protocol):
         """Run one turn now."""
 
     def call(self, operation: Operation) -> Reply:
-        """Submit an operation, and let time pass until it is answered."""
+        """Submit an operation, and advance time until it completes."""
 
 
 @dataclass(frozen=True, slots=True)
 class BareWay(Way):
-    """An address is the name of a node. nodes: those that run. now_ms: their monotonic clock. operator_ms: her wall clock."""
+    """A transport for admin commands that calls bare node cores directly, using node names as addresses.
+
+    nodes: the running nodes.
+    now_ms: the nodes' monotonic clock.
+    operator_ms: the operator's wall clock.
+    """
 
     nodes: Mapping[NodeId, BareNode] = field(kw_only=True)
     now_ms: Callable[[], float] = field(kw_only=True)
@@ -94,7 +99,7 @@ def places_of(nodes: Mapping[NodeId, BareNode], now_ms: Callable[[], float], wal
 
 
 class _Timers:
-    """The clock of a command. Only its own pauses move it."""
+    """A simulated clock and timer queue for one admin command. Time advances only when the command sleeps."""
 
     def __init__(self) -> None:
         self.now_ms = 0.0
@@ -106,7 +111,7 @@ class _Timers:
 
 
 def run_command(command: Coroutine[Any, Any, Result], pass_time: Callable[[float], None]) -> Result:
-    """Run a command to its end. pass_time: lets the nodes work for some milliseconds. Raises what the command raises."""
+    """Run an admin command to completion, propagating its errors. pass_time: runs the nodes for some milliseconds."""
     timers = _Timers()
     loop = SimulatedLoop(timers)
     loop.handled = (Exception,)

@@ -20,17 +20,19 @@ from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
 Drawn = Callable[[int], Scenario]
-"""Gives the scenario of a seed. Other processes get it by its name."""
+"""Generates the scenario of a seed. It is passed to worker processes by name."""
 CHUNK = 4
-"""Seeds that a process gets at a time."""
+"""The number of seeds sent to a worker process at a time."""
 FAILURES_MAX = 20
 """A sweep stops after this many failing seeds: they usually have one or two causes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Suite:
-    """A family of scenarios. option: selects it on the command line. marks: the rare events that its seeds should reach.
+    """A family of simulator scenarios, with its generator and its coverage goals.
 
+    option: the command-line option that selects the suite.
+    marks: the rare events that its seeds should reach.
     exhaustive: whether a sweep fails if it misses one of them.
     """
 
@@ -40,7 +42,7 @@ class Suite:
     exhaustive: bool = False
 
     def replay_command(self, seed: int) -> str:
-        """The command that runs a seed again. On the same commit it is the same run."""
+        """The command that replays a seed. On the same commit, it reproduces the run exactly."""
         return f"moot chaos sim --seed {seed} {self.option}".rstrip()
 
     def shrink_command(self, seed: int) -> str:
@@ -57,7 +59,10 @@ SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("epis
 
 @dataclass(slots=True)
 class Totals:
-    """The sum of a sweep. seeds_with: in how many seeds each mark was met."""
+    """The combined results of a sweep over many seeds.
+
+    seeds_with: the number of seeds that reached each coverage mark.
+    """
 
     seeds: int = 0
     events: int = 0
@@ -71,7 +76,7 @@ class Totals:
 
     @property
     def digest(self) -> str:
-        """Equal for sweeps in which every seed ran in the same way. The order in which seeds ended does not matter."""
+        """A hash of all seeds' traces, independent of the order in which the seeds finished."""
         return hashlib.sha256("".join(f"{seed} {self.traces[seed]}\n" for seed in sorted(self.traces)).encode()).hexdigest()
 
     def add(self, outcome: Outcome) -> None:
@@ -110,7 +115,7 @@ def _outcomes(seeds: Iterator[int], jobs: int, drawn: Drawn) -> Iterator[Outcome
         for seed in seeds:
             yield run(drawn(seed))
         return
-    # New interpreters: a forked one would inherit the threads of a progress bar.
+    # Spawn new interpreters, because a forked one would inherit the threads of a progress bar.
     with ProcessPoolExecutor(jobs, mp_context=multiprocessing.get_context("spawn")) as pool:
         waiting: set[Future[list[Outcome]]] = set()
         try:

@@ -1,7 +1,7 @@
-"""Makes constants of the product tiny: a few in all seeds, and many in some.
+"""Shrinks the batch sizes and limits of production code: a few in every seed, and many in some seeds.
 
-A real node has thousands of shards, and a shard thousands of documents. It takes only so many at a time, and the others wait
-for room or for the next turn. A run has a handful of each, so with the real numbers nobody would ever wait.
+A real node has thousands of shards, and a shard has thousands of documents. The node processes them in bounded batches, and the
+rest wait for capacity or for the next turn. A run has only a handful of each, so it would never reach the production limits.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from typing import Final
 from chaos.sim.randomness import Streams
 
 SHARE: Final = 0.15
-"""Share of seeds without a story or power cuts that have tiny bounds."""
+"""Share of seeds with tiny bounds, among those without a membership scenario or power cuts."""
 TINY: Final = 0.6
-"""Probability of each bound in these seeds."""
+"""The probability that such a seed shrinks each bound."""
 
 _STREAM_NAMES: Final = {
     "core.files.fetcher": "pump.files.receipts",
@@ -33,7 +33,11 @@ _STREAM_NAMES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """A constant in a module of `cluster`, and its value in a run. importers: other modules that have the name."""
+    """An override of one constant in production code for the duration of a simulated run.
+
+    place: the module, relative to `cluster`, that defines the constant.
+    importers: the other modules that import it by name.
+    """
 
     place: str
     name: str
@@ -54,16 +58,16 @@ class Bound:
 
 
 ALWAYS: Final = (
-    # A turn counts one document for aggregates and merges one part, so that others change meanwhile.
+    # A turn counts one document for aggregates and merges one partial result, so that others change in between.
     Bound("shard.reads.totals", "SLICE_BYTES", 1),
     Bound("shard.reads.totals", "CHANGED_AT_ONCE", 1),
     Bound("shard.reads.totals", "CHANGED_MAX", 2),
     Bound("core.clients.aggregates", "MERGED_BYTES", 1),
-    # So few of the best are kept that leaders have to count again and again, and they forget soon what nobody asks for.
+    # Top-N lists keep so few candidates that leaders must recount often, and unused totals are dropped quickly.
     Bound("documents.views.measures", "KEPT", 2),
     Bound("documents.views.measures", "RECENT_MAX", 2),
     Bound("shard.reads.totals", "FORGOTTEN_AFTER", 3),
-    # The archive is asked again soon.
+    # Requests to the archive are retried quickly.
     Bound(
         "core.archiving.uploads",
         "RETRY_MS",
@@ -73,18 +77,18 @@ ALWAYS: Final = (
     Bound("core.archiving.uploads", "RETRY_MS_MAX", 200),
     Bound("core.archiving.logs", "ROLL_CALL_MS", 5_000),
     Bound("core.archiving.lost_files", "RETRY_MS", 100.0),
-    # Nodes look for old history and for files without a name all the time.
+    # Nodes scan continually for expired history and unreferenced files.
     Bound("core.old_history", "FIRST_MS", 100),
     Bound("core.old_history", "PAUSE_MS", 20),
     Bound("core.old_history", "EVERY_MS", 100),
     Bound("core.files.reconciler", "LOOK_MS", 200.0),
     Bound("core.files.reconciler", "LEFT_MS", 20_000.0),
-    # Histories and large files come in several pieces.
+    # Histories and large files are split into several pieces.
     Bound("storage.history", "ONE_BY_ONE_BYTES", 400),
     Bound("core.archiving.history", "OBJECT_BYTES", 1_000),
     Bound("core.archiving.files", "PIECE_PARTS", 2),
 )
-"""Every run has these."""
+"""The bounds that apply in every run."""
 
 BOUNDS: Final = (
     Bound("core.archiving.bases", "NAMES_AT_ONCE", 1),
@@ -163,7 +167,7 @@ BOUNDS: Final = (
 
 
 def draw_bounds(streams: Streams) -> tuple[Bound, ...]:
-    """Draw the tiny bounds of a seed. Each has a stream of its own, so a new one changes no other."""
+    """Choose the tiny bounds of a seed. Each has its own random stream, so adding a bound does not affect the others."""
     if streams.named("small bounds/whether").random() >= SHARE:
         return ()
     return tuple(bound for bound in BOUNDS if streams.named(f"small bounds/{bound.stream}").random() < TINY)
@@ -171,7 +175,7 @@ def draw_bounds(streams: Streams) -> tuple[Bound, ...]:
 
 @contextmanager
 def bounded(bounds: tuple[Bound, ...]) -> Iterator[None]:
-    """Inside the block the product has these bounds, and those of every run."""
+    """Apply these bounds, and those in `ALWAYS`, inside the block."""
     places = [(module, bound, getattr(module, bound.name)) for bound in (*ALWAYS, *bounds) for module in bound.modules]
     for module, bound, _ in places:
         setattr(module, bound.name, bound.value)

@@ -1,8 +1,8 @@
-"""Functions with @worker that answer kiosks: they fail, are tried again, come late, and give money back.
+"""Worker processes whose `@worker` functions charge payments for `kiosk` documents, with failures, retries and refunds.
 
-All of it is the real code but the payment provider: the client's part, the gateway's streams for workers, and the leases of
-leaders. Processes are killed, and told to stop. Some receipts cannot be delivered, and the client pretends that some
-commands are aborted or find their document frozen. `chaos.checkers.kiosks` compares what buyers have with what they paid.
+Everything except the payment provider is production code: the worker, the gateway's work streams, and the leaders' leases on
+asks. Processes are killed or stopped gracefully. Some receipts are undeliverable, and the client fakes aborted commands and
+frozen documents. `chaos.checkers.kiosks` compares the buyers' tickets with their payments.
 """
 
 from __future__ import annotations
@@ -46,20 +46,21 @@ PRINCIPAL: Final = "cashier@sim"
 PROCESSES: Final = 2
 CONCURRENCY: Final = 3
 LIVES_MS: Final = 1_500.0
-"""A process lives for about so long."""
+"""The mean lifetime of a worker process."""
 PATIENCE_MS: Final = 5_000.0
 POSTPONED_MS_MAX: Final = 3_000
-"""Like leases, the time for which a process holds a question is shortened to fit a run."""
+"""The longest that a process postpones an ask. Like leases, it is shortened to fit in a run."""
 FROZEN: Final = 0.03
 """Share of the calls that find their document frozen."""
 
 
 class Provider:
-    """Takes money once for each question, and gives it back. lost: where nobody may know that it was taken, because a process
-    was killed, the time was up before the next attempt, or the document has forgotten how an answer ended.
+    """A fake payment provider that records one charge per ask, and its refund.
 
-    repeated: the questions for which a process ran the function again while it had an undelivered receipt, and undo asks
-    for which it ran the function.
+    lost: asks whose charge may go unnoticed, because a process was killed, the ask expired before the next attempt, or the
+    document no longer knows the outcome of an answer.
+    repeated: asks for which a process reran the function while it held an undelivered receipt, and undo asks for which it ran
+    the function.
     """
 
     def __init__(self) -> None:
@@ -68,16 +69,19 @@ class Provider:
         self.lost: set[str] = set()
         self.repeated: set[str] = set()
         self.receipts: list[dict[str, object]] = []
-        """For each process: the receipts that it has returned and not handed to `undo`, by question."""
+        """For each process: the receipts that it has returned and not passed to `undo`, by ask."""
 
     @property
     def owed(self) -> set[str]:
-        """The questions whose receipts the document must have consumed."""
+        """The asks whose receipts the document must have consumed."""
         return {ask for receipts in self.receipts for ask in receipts}
 
 
 class Cashiers(Observer):
-    """The processes of one run. calm: whether nothing fails any more."""
+    """The pool of simulated worker processes in one run, which are periodically killed or stopped and then replaced.
+
+    calm: whether failure injection has ended.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -86,10 +90,10 @@ class Cashiers(Observer):
         self.needed = any(work.space == SPACE for work in world.scenario.work)
         self.calm = False
         self.sent: set[str] = set()
-        """The questions with a real answer or refusal. A frozen document would repeat its outcome."""
+        """The asks for which an answer or refusal was really sent. A frozen document would return its stored outcome."""
         self._processes: list[_Process] = []
         self._all: list[_Process] = []
-        """Also those that have ended."""
+        """All processes, including those that have ended."""
 
     def begin(self) -> None:
         self._processes = [self._start() for _ in range(PROCESSES)]
@@ -101,7 +105,7 @@ class Cashiers(Observer):
         return process
 
     def _replace(self) -> None:
-        """A process ends, and another one takes its place."""
+        """End the oldest process and start a replacement."""
         if self.world.now_ms < self.world.safety_ms(SAFETY_MS) and not self.calm:
             ending = self._processes.pop(0)
             if self.source.random() < 0.5:
@@ -112,22 +116,22 @@ class Cashiers(Observer):
             self.world.after(self.source.expovariate(1 / LIVES_MS), "call", self._replace)
 
     def heal(self) -> None:
-        """All faults end."""
+        """Stop injecting failures."""
         self.calm = True
 
     def behind(self) -> list[str]:
-        """Whether money is on its way."""
+        """Report whether a worker is still processing a payment."""
         busy = any(process.working is not None and process.working.busy for process in self._all if not process.killed)
         return ["a cashier is busy"] if busy else []
 
     def end(self) -> None:
-        """The run is over."""
+        """Cancel the tasks of all processes."""
         for process in self._all:
             process.loop.end_now()
 
 
 class _Process:
-    """A process with `Working` in it."""
+    """A simulated worker process that runs the real worker runtime (`Working`) on a simulated event loop."""
 
     def __init__(self, cashiers: Cashiers) -> None:
         self._cashiers = cashiers
@@ -156,14 +160,14 @@ class _Process:
                 self._receipts.pop(ask, None)
 
     def kill(self) -> None:
-        """The process ends at once."""
+        """End the process immediately."""
         self.killed = True
         self._cashiers.provider.lost |= self._taken
         self._receipts.clear()
         self.loop.end()
 
     def stop(self) -> None:
-        """The process is told to stop."""
+        """Ask the process to shut down gracefully."""
         if self.working is not None:
             self.loop.begin(self.working.stop(grace_s=10.0))
 
@@ -207,13 +211,16 @@ class _Process:
 
 @dataclass(frozen=True)
 class _Unencodable:
-    """A receipt without a JSON form."""
+    """A receipt that cannot be encoded as JSON, and so cannot be delivered to the document."""
 
     amount: complex = 1j
 
 
 class _Client:
-    """As much of `cluster.client.Client` as a worker uses. closed: the questions that a reply has shown to be closed."""
+    """A simulated client with the subset of `cluster.client.Client` that a worker uses.
+
+    closed: the asks that a response has shown to be closed.
+    """
 
     def __init__(self, cashiers: Cashiers) -> None:
         self._cashiers = cashiers
@@ -260,14 +267,14 @@ class _Client:
 
 
 class _Asks:
-    """As `cluster.client.asks.Asks`: opens a stream again when it breaks."""
+    """A simulated stream of leased asks that reconnects after a failure, like `cluster.client.asks.Asks`."""
 
     def __init__(self, world: World, source: random.Random, opening: wire.WorkRequest) -> None:
         self._world = world
         self._source = source
         self._opening = opening
         self._arrived: deque[wire.WorkResponse | None] = deque()
-        """None when the stream has ended."""
+        """Received responses. None marks the end of the stream."""
         self._news = asyncio.Event()
         self._stream: _WorkStream | None = None
 
@@ -311,7 +318,7 @@ class _Asks:
 
 
 class _WorkStream(Stream):
-    """A stream with the real worker of the gateway behind it, whose context this is."""
+    """A simulated work stream to a node. It is served by the real gateway `Worker`, for which it acts as the gRPC context."""
 
     def __init__(
         self, world: World, node: SimulatedNode, source: random.Random, came: Callable[[wire.WorkResponse | None], None]
@@ -328,7 +335,7 @@ class _WorkStream(Stream):
         self._inside(partial(self._loop.begin, self._serve(worker)))
 
     def _inside(self, action: Callable[[], Any]) -> None:
-        """Run something in the node's process, if that still lives."""
+        """Run an action in the node's process, if that process is still alive."""
         if self.life == self.node.lives:
             self.node.run(action)
 
@@ -337,7 +344,7 @@ class _WorkStream(Stream):
         try:
             await worker.run()
         except ClusterError as error:
-            if self.open:  # else the stream may have ended before its first frame came
+            if self.open:  # a closed stream may have ended before its first frame arrived
                 raise AssertionError(f"the gateway refuses a worker: {error}") from error
 
     def _take(self, frame: Any) -> None:
@@ -368,7 +375,7 @@ class _WorkStream(Stream):
 
 
 class _WorkBackend(_Backend):
-    """A node whose parts are its shards."""
+    """A gateway backend for work streams on a simulated node. It exposes the data shards as its partitions (`parts`)."""
 
     def __init__(self, node: SimulatedNode, loop: SimulatedLoop) -> None:
         super().__init__(node)
@@ -386,7 +393,7 @@ class _WorkBackend(_Backend):
 
 
 class _PartStream(_NodeStream):
-    """A stream that asks shards."""
+    """A backend stream that can submit an operation to a specific shard."""
 
     def submit_to(self, part: int, operation: Operation) -> None:
         self._owed[operation.id] += 1

@@ -1,4 +1,4 @@
-"""Simulated clients: the real client session over streams that break, and unary calls that are repeated under one key."""
+"""Simulated clients: the real client session over unreliable streams, and unary calls retried under one idempotency key."""
 
 from __future__ import annotations
 
@@ -50,24 +50,24 @@ if TYPE_CHECKING:
 
 REDIAL_MS = (5.0, 80.0)
 AWAY_MS = (5.0, 80.0, 300.0, 700.0)
-"""How long a client is away whose network broke the stream, at most."""
+"""The possible upper bounds on a client's reconnect delay after the network breaks its stream."""
 CLIENT_RESTARTED = "ASKER_GONE"
-"""The reason in the history if an application ended without an answer. Not an error of the cluster."""
+"""The reason recorded in the history if a client process ends before its response arrives. It is not a cluster error."""
 LOOK_BESIDE_MS = 20.0
 UNARY_TIMEOUT_MS = 3_000.0
 ASKING_SEEDS, ASKING_CHANGES, ASKED_MAX = 0.25, 0.2, 16
-"""In this share of the seeds, viewers give a watch other arguments after this share of its changes; each client so often."""
+"""The share of seeds in which viewers change watch arguments, the probability per delta, and the limit per client."""
 ARGUMENTS = (b"{}", b'{"nowhere":{}}')
-"""Those that show the same as none, and those that every document refuses. So views can still be compared."""
+"""Arguments that leave the view unchanged, and arguments that every document rejects. Either way, views stay comparable."""
 
 
 def asker_gone() -> Reply:
-    """What becomes of a call when its application ends."""
+    """The result recorded for a pending call when its client process ends."""
     return Reply(0, failure=Failure(CLIENT_RESTARTED, "whoever asked is gone", False, "unknown"))
 
 
 class SessionClient:
-    """An application with one session and its watches."""
+    """A simulated client application that runs the real session state machine, with its watches and reconnects."""
 
     def __init__(self, world: World, number: int) -> None:
         limits = world.scenario.limits
@@ -76,7 +76,7 @@ class SessionClient:
         self.principal = world.principals[self.name] = world.scenario.principal(number)
         self.stream: SessionStream | None = None
         self._lost: SessionStream | None = None
-        """The stream that the network broke. The client goes back to its node first."""
+        """The stream that the network broke. The client first reconnects to the same node."""
         self._source = world.streams.named(f"client/{self.name}")
         settings = Settings(
             window=limits.client_window,
@@ -92,7 +92,7 @@ class SessionClient:
         self.machine = ClientSession(self._make_session, self._source.random, settings)
         self._calls: dict[int, Call] = {}
         self._sent_ms: dict[int, float] = {}
-        """When each operation was sent over the present stream."""
+        """When each operation was sent over the current stream."""
         self._ticket = 0
         self.watching: dict[Name, int] = {}
         self._asking = world.streams.named(f"client/{self.name}/arguments")
@@ -217,13 +217,13 @@ class SessionClient:
     # -- the stream --------------------------------------------------------------------------------------------------
 
     def move_to(self, node: NodeId) -> None:
-        """Leave the present node and go to this one."""
+        """Disconnect from the current node and connect to `node`."""
         self._gateways.prefer(node)
         if self.stream is not None:
             self.stream.break_off()
 
     def go_on(self, named: list[str]) -> None:
-        """Go on at one of these gateways, as `cluster.client.redirects` does. They have the names of their nodes here."""
+        """Follow a redirect to one of these gateways, like `cluster.client.redirects`. Gateways are named after their nodes."""
         if self.stream is None:
             return
         here = self.stream.node.name
@@ -236,7 +236,7 @@ class SessionClient:
             self.world.after(0.0, "call", self.stream.break_off)
 
     def _look_beside(self, present: SessionStream) -> None:
-        """Find a gateway that answers, as `cluster.client.second_gateway` does, unless the present one says a word before."""
+        """Fail over to a responsive gateway, like `cluster.client.second_gateway`, unless the current one responds first."""
         if self.stream is not present or not self.machine.liveness.is_doubted:
             return
         answering = [
@@ -249,7 +249,7 @@ class SessionClient:
             self.world.after(LOOK_BESIDE_MS, "call", self._look_beside, present)
 
     def lose_stream(self) -> None:
-        """The network breaks the stream."""
+        """Simulate a network failure that breaks the stream."""
         if self.stream is not None:
             self._lost = self.stream
             self.stream.lose()
@@ -293,7 +293,7 @@ class SessionClient:
 
 
 class Pages(ABC):
-    """Asks for one page after the other. Each is asked for until it is answered."""
+    """The base class for a paginated query, which fetches its pages sequentially and retries each until it gets a response."""
 
     def __init__(self, world: World, source: random.Random, call: Call, principal: str) -> None:
         self._world = world
@@ -302,7 +302,7 @@ class Pages(ABC):
         self._principal = principal
 
     def ask(self, after: str = "") -> None:
-        """Ask for the page behind the one that gave this token."""
+        """Request the page that follows the token `after`."""
         patience_ms = self._call.began_ms + self._call.patience_ms - self._world.now_ms
         UnaryCall(self._world, self._source, self._question(after), self._answered, patience_ms=patience_ms).start()
 
@@ -319,15 +319,15 @@ class Pages(ABC):
 
     @abstractmethod
     def _take(self, payload: bytes) -> str:
-        """Take a page. Returns the token for the next one; empty if this was the last."""
+        """Process a page. Returns the token for the next page, or an empty string after the last."""
 
     @abstractmethod
     def _end(self) -> None:
-        """All pages are there."""
+        """Complete the call after the last page."""
 
 
 class Listing(Pages):
-    """Lists one space."""
+    """A paginated listing of all documents in one space, checked on completion."""
 
     def __init__(self, world: World, source: random.Random, call: Call, principal: str, page_rows: int) -> None:
         super().__init__(world, source, call, principal)
@@ -353,7 +353,7 @@ class Listing(Pages):
 
 
 class Search(Pages):
-    """Finds all documents of an index."""
+    """A paginated scan of all documents in an index, checked on completion."""
 
     def __init__(self, world: World, source: random.Random, call: Call, principal: str) -> None:
         super().__init__(world, source, call, principal)
@@ -375,11 +375,12 @@ class Search(Pages):
 
 
 class UnaryCall:
-    """One operation on its own stream, repeated under its idempotency key until it has a final answer.
+    """A single operation on its own stream, retried under its idempotency key until it gets a final response.
 
-    Its pauses grow as those of a real client do. It comes again earlier than the cluster asks it to, which must do no harm.
-    once: never repeat it if it may already have taken effect. It has no key then. gateways: the nodes that it tries;
-    by default all.
+    It backs off like a real client, but retries sooner than the server requests, which must be harmless.
+
+    once: never retry if the operation may have taken effect. It then has no idempotency key.
+    gateways: the nodes to try; all by default.
     """
 
     def __init__(

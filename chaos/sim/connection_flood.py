@@ -1,10 +1,10 @@
-"""Strangers open connections to a node until it may open no more files. In some seeds this happens when all has converged.
+"""A phase in which unauthenticated clients try to exhaust a node's file descriptors. Some seeds run it after convergence.
 
-Only here do processes have files. The system gives out the lowest free number, as it does on real machines: for connections,
-many at once, and for what the storage engine opens and closes beside them. The rule is `cluster.http2.spare_files`.
+Only this phase models file descriptors. As on a real machine, the lowest free number is allocated, both to bursts of
+connections and to the files that the storage engine opens and closes. The policy under test is `cluster.http2.spare_files`.
 
-The engine must find a file whenever it wants one, because a node ends without it. Connected clients go on, and others find a
-node that takes them.
+The engine must always be able to open a file, because the node would otherwise exit. Connected clients must stay connected, and
+new clients must be served by another node.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 FLOODED: Final = 0.1
-"""Share of seeds in which this happens."""
+"""Share of seeds with this phase."""
 FILES: Final = 256
 AT_ONCE: Final = 16
-"""Connections that the system accepts before the node can refuse any."""
+"""The number of connections that the kernel accepts before the node can reject any."""
 ENGINE_FILES: Final = spare_files.kept(FILES) - AT_ONCE
-"""The most files that the engine has open."""
+"""The maximum number of files that the engine has open."""
 EVERY_MS: Final = 2.0
 LASTS_MS: Final = 1_000.0
 ANSWERED_MS: Final = 20_000.0
 
 
 class _Files:
-    """What a process has open."""
+    """The file descriptor table of a simulated process, limited to `FILES` descriptors."""
 
     def __init__(self) -> None:
         self._numbers: set[int] = set()
 
     def open(self) -> int | None:
-        """The lowest free number; None if the process may open no more."""
+        """Allocate the lowest free descriptor, or return None at the limit."""
         number = next(number for number in count() if number not in self._numbers)
         if number >= FILES:
             return None
@@ -51,7 +51,7 @@ class _Files:
 
 
 def flood_connections(world: World) -> None:
-    """Flood a node, and ask the cluster something meanwhile. Raises Violation."""
+    """Flood a node with connections, and send the cluster a request during the flood. Raises Violation."""
     source = world.streams.named("connection flood")
     node = source.choice(world.running())
     world.note("flood", node.name, "gets more connections than it may open files")

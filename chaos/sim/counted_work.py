@@ -1,12 +1,12 @@
-"""Counts what nodes do for users who may cost them little. In some seeds this happens when the cluster has converged.
+"""A phase that bounds the work that requests may cause. Some seeds run it after convergence.
 
-Members of a club write rows and scroll through a window on them, while strangers send large messages. Then somebody reads the
-club's history page by page. Time would say nothing here, so the work itself is counted:
+Members of a `club` document write rows and scroll through a window of them, while unauthorized clients send large messages. The
+document's history is then read page by page. Simulated time says nothing about cost, so the phase counts the work itself:
 
-- Nothing is decoded that a refused stranger sends.
-- The policy of the rows is asked once for each row and viewer, and again only for a row that was written.
-- A read that spends its budget shows no rows, in however many slices it runs.
-- A page of history decodes what it shows, and at most one row more.
+- The payload of a denied message is never decoded.
+- The row policy is evaluated once per row and viewer, and again only after the row is written.
+- A read that exhausts its budget returns no rows, however many time slices it takes.
+- A history page decodes at most one row more than it returns.
 """
 
 from __future__ import annotations
@@ -36,24 +36,24 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 COUNTED: Final = 0.1
-"""Share of seeds in which this happens."""
+"""Share of seeds with this phase."""
 SPACE, KEY = "club", "all"
 OWNER: Final = "owner@sim"
 VIEWERS: Final = ("ann@sim", "bob@sim")
 SPENDER: Final = "cat@sim"
-"""For this member, each run of the policy counts as a large part of the budget."""
+"""A member for whom each policy evaluation is charged a large part of the budget."""
 STRANGER: Final = "stranger@elsewhere"
 ROWS: Final = 12
 WRITES: Final = 36
-"""The first ones write each row once."""
+"""The total number of writes. The first `ROWS` write each row once."""
 TEXT_BYTES: Final = 1_000
-"""More than `canonical_json.SMALL_BYTES`: smaller messages are decoded at once."""
+"""More than `canonical_json.SMALL_BYTES`, because smaller messages are decoded immediately."""
 PAGE: Final = 6
 ANSWERED_MS: Final = 20_000.0
 
 
 def count_work(world: World) -> None:
-    """Use a club, and count. Raises Violation."""
+    """Run the phase. Raises Violation."""
     _Club(world).use()
     world.marks["work_counted"] += 1
 
@@ -75,18 +75,20 @@ def _noted(place: Any, name: str, note: Callable[..., object]) -> Iterator[None]
 
 
 class _Club:
+    """The driver of the phase: it exercises one `club` document and counts the decoding and policy evaluations it causes."""
+
     def __init__(self, world: World) -> None:
         self._world = world
         self._source = world.streams.named("counted work")
         self._open: dict[int, bool] = {}
-        """The rows in their order, and whether everybody may see them."""
+        """The rows in order, and whether each is visible to all members."""
         self._sent: list[bytes] = []
         self._strange = 0
-        """Messages of strangers that were decoded."""
+        """The number of unauthorized messages that were decoded."""
         self._asked: Counter[tuple[Evaluator, Principal]] = Counter()
         self._shard = world.splits.shard_map.shard_of(SPACE, KEY)
         self._first = [(replica, replica.cache.generation) for _, replica in self._replicas()]
-        """The replicas from before the club, and the generations of their records."""
+        """The replicas that existed before the document, with the generations of their checkpoints."""
 
     def use(self) -> None:
         if (failure := self._ask(Kind.CREATE, OWNER, b"{}").failure) is not None:
@@ -109,7 +111,7 @@ class _Club:
             raise Violation("counted work", f"a member is refused: {failure}")
         self._open[number] = is_open
 
-    # -- strangers ---------------------------------------------------------------------------------------------------
+    # -- unauthorized clients ----------------------------------------------------------------------------------------
 
     def _intrude(self) -> None:
         failure = self._ask(Kind.SEND, STRANGER, _message(0, True, STRANGER)).failure
@@ -124,7 +126,7 @@ class _Club:
     # -- windows -----------------------------------------------------------------------------------------------------
 
     def _scroll(self, who: str) -> None:
-        """Look at some of the newest rows."""
+        """Read a window of the newest rows and check it."""
         count = self._source.randint(1, ROWS)
         reply = self._ask(Kind.READ, who, msgspec.json.encode({"rows": {"latest": count}}))
         if reply.failure is not None:
@@ -141,11 +143,11 @@ class _Club:
             raise Violation("counted work", f"a read that exceeds its budget is answered {reply.failure or list(view)}")
 
     def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, budget: FieldBudget) -> None:
-        """A document that leaves the memory forgets the answers, so they are counted for each time that it is there."""
+        """Count policy evaluations per evaluator, because evicting a document discards its cached results."""
         if str(who) == SPENDER:
             budget.steps += 2 * FIELD_STEPS_MAX // ROWS
         if str(who) not in VIEWERS:
-            return  # somebody looks at another document
+            return  # a viewer of another document
         self._asked[(evaluator, who)] += 1
         if self._asked[(evaluator, who)] > len(self._sent):
             raise Violation("counted work", f"{len(self._sent)} rows were written, and {who} has the policy asked more often")
@@ -153,7 +155,7 @@ class _Club:
     # -- history -----------------------------------------------------------------------------------------------------
 
     def _read_history(self) -> None:
-        """Read all that is kept, page by page. Nodes may have deleted the oldest commands."""
+        """Read the retained history page by page. Nodes may have deleted the oldest commands."""
         applied = max(replica.applied for _, replica in self._replicas())
         if not self._world.run_until(self._world.now_ms + ANSWERED_MS, lambda: bool(self._witnesses(applied)), 1.0):
             raise Violation("counted work", f"no replica has run all commands of {SPACE}/{KEY}")
@@ -186,8 +188,9 @@ class _Club:
             raise Violation("counted work", f"the pages of a history that ends at {last} have the commands {indexes}")
 
     def _witnesses(self, applied: int) -> list[tuple[SimulatedNode, ShardReplica]]:
-        """The replicas that have run the club's commands themselves, up to this entry. A new leader may not have: it may be
-        behind, or have come by a snapshot, whose history follows later.
+        """The replicas that have run the document's commands themselves, up to entry `applied`.
+
+        A new leader may not qualify: it may lag, or may have installed a snapshot whose history arrives later.
         """
         return [
             (node, replica)
@@ -199,7 +202,7 @@ class _Club:
         held = [(node, node.core.replicas.get(self._shard)) for node in self._world.running()]
         return [(node, replica) for node, replica in held if replica is not None]
 
-    # -- asking ------------------------------------------------------------------------------------------------------
+    # -- requests ----------------------------------------------------------------------------------------------------
 
     def _ask(self, kind: Kind, who: str, payload: bytes) -> Reply:
         replies: list[Reply] = []
@@ -222,7 +225,7 @@ async def _run_long(work: Callable[[], Any]) -> Any:
 
 
 def _result_of(work: Any) -> Any:
-    """Run a coroutine that waits for nothing."""
+    """Run a coroutine that never suspends."""
     try:
         work.send(None)
     except StopIteration as end:

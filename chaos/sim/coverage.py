@@ -1,6 +1,6 @@
-"""Counts the rare events that a run has met. A test without a snapshot says nothing about snapshots.
+"""Counts the rare events (coverage marks) that a run reaches. A run without a snapshot proves nothing about snapshots.
 
-Everything is derived from what nodes write, send and hold. The product has no counters for this.
+The counts are derived from the nodes' writes, messages and state. Production code has no counters for this purpose.
 """
 
 from __future__ import annotations
@@ -29,142 +29,141 @@ if TYPE_CHECKING:
 
 
 MARKS: dict[str, str] = {
-    "aggregates_told": "a client was told what all documents of a space have together",
-    "aggregates_told_over_a_split": "the same, and a shard was divided between question and answer",
-    "archive_answers_lost": "an object was stored, and its node did not hear so",
-    "archive_gaps": "a node had to give up log that the archive lacked",
-    "archive_lines_begun": "shards that were recovered without a majority were archived on",
-    "archive_names_taken": "the store said that the name of an object was taken",
-    "archive_overlaps": "a leader shipped entries that another one had shipped",
-    "archive_survivors": "a shard that had lost its majority got entries from the archive",
-    "archives_restored": "a new cluster began with the archive of a lost one",
-    "answers": "a call was answered with success",
-    "access_changed": "an operator changed who is let in",
+    "aggregates_told": "a client received the result of an aggregate query",
+    "aggregates_told_over_a_split": "a shard split during an aggregate query",
+    "archive_answers_lost": "an object was stored, but the store's response was lost",
+    "archive_gaps": "a node had to drop log entries that were not archived",
+    "archive_lines_begun": "archiving resumed for shards that were recovered from quorum loss",
+    "archive_names_taken": "the store reported that an object name already exists",
+    "archive_overlaps": "a leader archived entries that another leader had already archived",
+    "archive_survivors": "a shard that had lost its quorum recovered entries from the archive",
+    "archives_restored": "a new cluster was restored from the archive of a lost one",
+    "answers": "a call succeeded",
+    "access_changed": "an operator changed the access settings",
     "applies_stalled": "a replica waited for code that it did not have",
-    "bundles_fetched": "code came from a peer",
-    "alarms_released": "alarms that a restored cluster had missed rang when an operator said so",
-    "alarms_unpaid": "an alarm waited for a payment, and rang after it",
-    "balances_refused": "a client was told that a balance is used up",
-    "balances_used_up": "a space that had paid used up its balance, and went on after the next payment",
-    "leaders_overloaded": "a leader was asked for three times what it could do",
-    "overloads_refused": "it refused commands that would have waited for too long",
-    "clients_gathered": "all clients were at one gateway, and spread again",
-    "clients_resumed": "a client lost its stream, and went on with its session over the next one",
-    "clients_sent_on": "a client was sent to another gateway, and went",
-    "clients_gave_up": "a client's time for an operation was up, and the outcome unknown",
-    "crowds_moved": "a document with a thousand viewers or more got another leader",
-    "crowds_served": "they all saw the last change",
-    "cursors_shown": "a viewer was shown a connection's cursor",
-    "left_between_leaders": "a viewer ended its watch while the gateway had no leader for it",
-    "flows_cancelled": "a flow was cancelled, and cleared up",
-    "flows_ended": "a flow came to its end",
-    "parts_failed": "a part of a flow failed, and ran again later",
-    "guest_calls_compared": "a module of WebAssembly was called again in a fresh instance, and answered the same",
-    "guests_trapped": "such a call ended with a trap",
-    "gateways_asked": "a client heard nothing, and asked its gateway whether it is there",
-    "gateways_left": "a client heard nothing, and went on at another gateway that answered",
+    "bundles_fetched": "a node fetched code from a peer",
+    "alarms_released": "an operator released the alarms that a restored cluster had missed",
+    "alarms_unpaid": "an alarm waited for a payment and fired after it",
+    "balances_refused": "a request was rejected because a balance was exhausted",
+    "balances_used_up": "a space exhausted its balance and resumed after the next payment",
+    "leaders_overloaded": "a leader was offered three times its capacity",
+    "overloads_refused": "an overloaded leader rejected commands that would have waited too long",
+    "clients_gathered": "all clients connected to one gateway and were rebalanced",
+    "clients_resumed": "a client lost its stream and resumed its session on a new one",
+    "clients_sent_on": "a client followed a redirect to another gateway",
+    "clients_gave_up": "an operation timed out at the client with an unknown outcome",
+    "crowds_moved": "a document with at least a thousand viewers changed its leader",
+    "crowds_served": "at least a thousand viewers of a document all saw its last change",
+    "cursors_shown": "a viewer received a connection's cursor",
+    "left_between_leaders": "a viewer closed its watch during a leader failover",
+    "flows_cancelled": "a flow was cancelled and ran its cleanup",
+    "flows_ended": "a flow finished",
+    "parts_failed": "a segment of a flow failed and was retried",
+    "guest_calls_compared": "a WebAssembly call was repeated in a fresh instance with the same result",
+    "guests_trapped": "a WebAssembly call ended with a trap",
+    "gateways_asked": "a client probed a silent gateway",
+    "gateways_left": "a client failed over from a silent gateway to a responsive one",
     "histories_cut": "old commands of a document were deleted",
-    "histories_cut_in_use": "the same, and it was used again: the rest can be run from the record that was kept",
-    "damaged_replicas_healed": "a replica was reinstalled from its peers",
-    "clusters_grown": "nodes joined, and then the first ones were taken away",
-    "clusters_renewed": "all nodes were replaced by new ones at once",
-    "clusters_rolled": "all nodes were restarted, one after the other",
-    "configurations_rolled_back": "a configuration was in a log and is no more",
+    "histories_cut_in_use": "a document's truncated history had later commands, replayable from the retained checkpoint",
+    "damaged_replicas_healed": "a corrupt replica was rebuilt from its peers",
+    "clusters_grown": "nodes joined, and then original nodes were removed",
+    "clusters_renewed": "all nodes were replaced concurrently",
+    "clusters_rolled": "a rolling restart completed",
+    "configurations_rolled_back": "a configuration entry was truncated from a log",
     "deletions": "a document was deleted",
-    "divergences_found": "a node's replicas of a document were found to differ from others",
-    "heals": "a replica raised the epoch of such a document, because another replica was outvoted",
-    "divergences_undecided": "such a document was frozen, because a voter was away or had lost what it needs to have a word",
+    "divergences_found": "replicas of a document were found to have diverged",
+    "heals": "a diverged document got a new epoch because a replica was outvoted",
+    "divergences_undecided": "a diverged document was frozen because a voter was down or could not vote on its state",
     "elections": "a leader was elected",
-    "feeds_told": "a client that follows an aggregate was told of a document",
-    "erasures": "a document or its past was erased",
-    "files_hung": "a document got a large file",
-    "files_copied": "a document began as a copy of one with large files",
-    "files_restored": "a new cluster got large files from the archive of a lost one",
-    "forks": "a document began as another one was, by hand",
-    "events_heard": "a viewer heard what was said in passing",
-    "gateways_parted": "a gateway and a leader did not hear each other, while everybody else heard both",
-    "given_up_while_away": "a client ended a watch before it was back",
-    "handovers_done": "leadership went where it was sent",
-    "handovers_failed": "leadership was sent somewhere and went elsewhere, or stayed",
-    "handlers_failed": "a handler that was drawn to fail did",
-    "healthy_nodes_kept": "nobody took a node for dead that stood still for 2 s or was heard badly",
-    "hidden_changes": "a document changed where a viewer could not see it",
-    "histories_kept": "each command of each document had to be on some disk in the end, and was",
-    "histories_linearizable": "one order of all calls to a ledger was found",
-    "histories_undecided": "the search for it gave up",
-    "powers_cut": "a node without peers lost its power again and again",
-    "connections_flooded": "strangers took all files that a node might open, and it went on",
-    "work_counted": "it was counted what nodes do for strangers, windows and pages of history",
-    "limits_counted": "a limit counted that an owner had set, until it was taken back",
+    "feeds_told": "a feed delivered a document's change to a client",
+    "erasures": "a document or its history was erased",
+    "files_hung": "a large file was attached to a document",
+    "files_copied": "a document with large files was copied",
+    "files_restored": "a new cluster restored large files from the archive of a lost one",
+    "forks": "an operator forked a document",
+    "events_heard": "a viewer received an ephemeral event",
+    "gateways_parted": "a gateway was partitioned from a leader while other nodes reached both",
+    "given_up_while_away": "a client closed a watch while it was disconnected",
+    "handovers_done": "a leadership transfer succeeded",
+    "handovers_failed": "a leadership transfer was aborted, or another replica won",
+    "handlers_failed": "a handler failed on purpose",
+    "healthy_nodes_kept": "no node was declared dead despite a 2 s pause and packet loss",
+    "hidden_changes": "a change to a document was invisible to a viewer",
+    "histories_kept": "every document's complete history was required at the end, and was found on some disk",
+    "histories_linearizable": "the calls to a ledger were shown to be linearizable",
+    "histories_undecided": "the linearizability search gave up",
+    "powers_cut": "a single-node cluster lost power repeatedly",
+    "connections_flooded": "a node survived a connection flood that reached its file descriptor limit",
+    "work_counted": "the work for unauthorized messages, windows and history pages was counted",
+    "limits_counted": "a limit that an owner had set was enforced until it was reverted",
     "limits_reached": "a handler reached a limit that an owner had set",
-    "indexes_searched": "a client found documents by an index, to the last page",
-    "installed_equals_replayed": "a state that came as a snapshot was compared with one that came from the log",
-    "items_run": "something that a document had sent ran at another one",
-    "items_refenced": "the same, and the other one had forgotten its sender or was created again since the last time",
+    "indexes_searched": "a client scanned an index to its last page",
+    "installed_equals_replayed": "a state from a snapshot was compared with a state from the log",
+    "items_run": "a message from one document ran at another",
+    "items_refenced": "a message ran at a document that had evicted its sender or was recreated since the previous message",
     "joint_configurations_entered": "a replica was in a joint configuration",
-    "leader_deaths_with_traffic": "a leader's process ended while clients waited",
-    "keys_forgotten": "a call was repeated so late that its answer was forgotten",
+    "leader_deaths_with_traffic": "a leader's process ended while calls were pending",
+    "keys_forgotten": "a call was retried after its idempotency key was evicted",
     "learners_promoted": "a learner became a voter",
     "leases_held": "a leader held a lease",
-    "links_heard": "a document that nobody used was told what another one exports",
-    "links_updated": "a document got what another one exports",
+    "links_heard": "an idle document received a link update",
+    "links_updated": "a document received a link update",
     "listings_of_one_page": "a space was listed on one page",
     "listings_of_pages": "a space was listed page by page",
-    "logs_compacted": "a log was cut at its old end",
-    "logs_truncated": "a log was cut at its new end: its entries lost against another leader's",
-    "machines_replaced": "a machine died for good, and a new one took its place",
-    "senders_forgotten": "a document forgot others that had sent it something",
-    "sums_run": "a document got what several clients had added to a tally at once",
-    "shards_divided": "a shard was divided",
-    "documents_rolled_back": "a document went back to the code that it had before",
-    "documents_shelved": "records of unused documents were left to the archive",
-    "documents_unshelved": "a document came back from the archive",
-    "moments_compared": "a document as it was earlier came out of the archive, and had been seen so",
-    "moves_done": "an operator moved a replica from node to node",
+    "logs_compacted": "a log was compacted",
+    "logs_truncated": "a log's tail was truncated because it conflicted with another leader's entries",
+    "machines_replaced": "a machine died permanently and was replaced",
+    "senders_forgotten": "a document evicted senders from its deduplication table",
+    "sums_run": "a document received coalesced increments of a tally",
+    "shards_divided": "a shard was split",
+    "documents_rolled_back": "a document was rolled back to its previous code",
+    "documents_shelved": "idle documents were offloaded to the archive",
+    "documents_unshelved": "a cold document was loaded from the archive",
+    "moments_compared": "a document restored to an earlier point in time matched its observed state",
+    "moves_done": "an operator moved a replica to another node",
     "nodes_joined": "a new node joined the cluster",
-    "nodes_removed": "a node was taken out of the cluster for good",
-    "placement_empties": "a node that was drained or decommissioned was emptied by the controller of placement",
-    "placement_evens_out": "leaders or replicas were evened out",
-    "placement_inherited": "a controller ordered a move in its first plan, after another one",
+    "nodes_removed": "a node was permanently removed from the cluster",
+    "placement_empties": "the placement controller emptied a drained or decommissioned node",
+    "placement_evens_out": "leaders or replicas were rebalanced",
+    "placement_inherited": "a controller that took over from another ordered a move in its first plan",
     "placement_rebuilds": "a dead voter was replaced",
     "placement_takes_back": "a learner was removed because no move needed it any more",
     "recreations": "a document was created again after its deletion",
-    "repairs": "a document was changed by hand",
-    "repairs_asked": "a damaged replica asked for its state",
-    "repeats_in_log": "a command stood in the log twice",
-    "replicas_born": "a node was given a replica",
-    "replicas_erased": "a node forgot a replica that was removed",
-    "replicas_damaged": "a replica found its state damaged",
-    "resets": "a viewer was given a whole view again",
-    "restarts": "a process started again",
-    "rival_leaders": "a leader was elected while another believed that it led",
+    "repairs": "an operator repaired a document",
+    "repairs_asked": "a corrupt replica requested a snapshot",
+    "repeats_in_log": "a command appeared in the log twice",
+    "replicas_born": "a replica was created on a node",
+    "replicas_erased": "a node deleted a replica that was removed",
+    "replicas_damaged": "a replica detected corruption in its state",
+    "resets": "a viewer received a full view again",
+    "restarts": "a process restarted",
+    "rival_leaders": "a leader was elected while another still acted as leader",
     "snapshots_installed": "a replica's state was replaced by a snapshot",
-    "spaces_deployed_in_parts": "code was deployed in parts while things failed",
-    "spaces_deployed_late": "code was deployed while things failed",
-    "thaws": "a document that no majority could say what it was went on as one replica had it",
-    "told_document_deleted": "a client was told that its document is gone",
-    "told_document_exists": "a client was told that the document is there already",
-    "told_handler_refused": "a handler refused",
-    "told_outcome_unknown": "a client was told that the outcome is unknown",
-    "told_position_rewound": "a client was told that history was replaced",
-    "told_storage_full": "a client was told that the disk is full",
-    "told_unavailable": "a client was told that nothing was changed",
-    "told_unknown_document": "a client was told that there is no such document",
-    "totals_compared": "what a leader has added up was compared with its documents",
-    "transfers_refused": "a chunk of a snapshot was refused",
-    "transfers_resumed": "a snapshot's transfer went on where an earlier one had broken off",
-    "upgrades": "a document was given new code",
+    "spaces_deployed_in_parts": "code was deployed in chunks during faults",
+    "spaces_deployed_late": "code was deployed during faults",
+    "thaws": "a frozen document was thawed with the state of one replica",
+    "told_document_deleted": "a request failed because its document was deleted",
+    "told_document_exists": "a request failed because its document already existed",
+    "told_handler_refused": "a handler refused a message",
+    "told_outcome_unknown": "a request ended with an unknown outcome",
+    "told_position_rewound": "a request failed because the document's history was replaced",
+    "told_storage_full": "a request failed because a disk was full",
+    "told_unavailable": "a request failed as unavailable, without any effect",
+    "told_unknown_document": "a request failed because its document did not exist",
+    "totals_compared": "a leader's aggregate total was compared with a full recount",
+    "transfers_refused": "a snapshot chunk was rejected",
+    "transfers_resumed": "an interrupted snapshot transfer was resumed",
+    "upgrades": "a document was upgraded to new code",
     "messages_of_older_code": "a message ran on newer code than the one it was checked against",
-    "versions_deployed": "new code was deployed in the middle",
-    "first_views_of_new_code": "somebody asked for a document after a deployment",
+    "versions_deployed": "a new code version was deployed during the run",
+    "first_views_of_new_code": "a client read or watched a document after a deployment",
     "watches_ended": "a watch ended with its document",
-    "windows_full": "a client waited for an acknowledgement before it could send on",
-    "zones_lost": "all nodes of a zone died at once",
+    "windows_full": "a client's send window was full",
+    "zones_lost": "all nodes of a zone died simultaneously",
 }
 MARKS |= PATHS
-MARKS |= {f"site_{name}": f"done at an odd moment: {name.replace('_', ' ')}" for name in SITES}
-"""What a sweep should meet: the name of each mark and its meaning. A run may also count other refusals: told_ and the reason.
-"""
+MARKS |= {f"site_{name}": f"a BUGGIFY site fired: {name.replace('_', ' ')}" for name in SITES}
+"""The marks that a sweep should reach, with their descriptions. A run may also count other errors, as `told_<reason>`."""
 DISASTER_MARKS = (
     "episodes",
     "majorities_lost",
@@ -181,11 +180,11 @@ DISASTER_MARKS = (
     "clusters_lost",
     "restores",
 )
-"""The marks of runs with disasters. Their disasters, operator and checkers count them."""
+"""The marks of runs with disasters, which are counted by the disasters, the operator and the checkers of those runs."""
 
 
 class Coverage(Checker):
-    """Counts into `world.marks`. Never raises a Violation."""
+    """An observer that counts rare events, such as snapshots and failovers, in `world.marks`. It never raises a Violation."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -206,7 +205,7 @@ class Coverage(Checker):
             self.world.marks["restarts"] += 1
 
     def died(self, node: SimulatedNode) -> None:
-        """A process ends."""
+        """Count the death of a leader while calls are pending."""
         if self.world.history.open and any(replica.leads for replica in node.core.replicas.values()):
             self.world.marks["leader_deaths_with_traffic"] += 1
 
@@ -226,7 +225,7 @@ class Coverage(Checker):
                 replica.health.damaged,
             )
             place = (node.name, shard)
-            # Handing leadership over is a matter of two replicas: another's turn may have begun or ended it.
+            # A leadership transfer involves two replicas, so the other replica's turn may have started or ended it.
             if glance != self._glances.get(place) or state.transfer_to is not None or shard in self._handed:
                 self._glances[place] = glance
                 self._looked(node, shard, replica)
@@ -245,7 +244,7 @@ class Coverage(Checker):
             self._held[node.name] = now
 
     def _looked(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
-        """The replica's state may have changed since the last look."""
+        """Count the changes in a replica's state since it was last inspected."""
         marks, place = self.world.marks, (node.name, shard)
         generation, snapshot = replica.cache.generation, replica.raft.snapshot.index
         if generation > self._generations.get(place, 0):
@@ -303,7 +302,7 @@ class Coverage(Checker):
                 self.world.marks["logs_truncated"] += 1
 
     def sent_bulk(self, node: SimulatedNode, frame: bytes) -> None:
-        """A node sends a frame of the bulk lane."""
+        """Count the events in a frame that a node sends on the bulk lane."""
         for item in frames.unpack_bulk(frame):
             if type(item) is SnapshotRequest:
                 self.world.marks["repairs_asked"] += 1
@@ -313,7 +312,7 @@ class Coverage(Checker):
                 self.world.marks["bundles_fetched"] += 1
 
     def sent_other(self, node: SimulatedNode, item: RaftLaneItem) -> None:
-        """A node sends an item of the Raft lane that is not a Raft message."""
+        """Count the events in a Raft-lane item that is not a Raft message."""
         if type(item) is SnapshotPull:
             transfer = (node.name, item.shard, item.receiver, item.transfer)
             if item.after and transfer not in self._pulled:

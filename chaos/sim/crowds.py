@@ -1,9 +1,9 @@
-"""Thousands of viewers of one document, in some seeds. They come at once through all gateways, while the other faults go on.
+"""A workload of thousands of viewers of one document. In some seeds they arrive together at all gateways, during faults.
 
-They share a few sessions, whose client code is the real one. So they are opened in a few frames, as when all viewers come back
-after a failure. Some leave again, and in some sessions the application ends and all its viewers come anew.
+The viewers share a few real client sessions, so their watches are opened in a few frames, as in a reconnect storm. Some viewers
+leave, and some client processes restart and reopen all their watches.
 
-The checker `watches` follows each of them: its positions rise, its patches fit, and in the end it sees what the document shows.
+The `watches` checker verifies each viewer: its positions increase, its patches apply, and its final view matches the document.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ if TYPE_CHECKING:
     from cluster.session.client_events import Answered, ArgumentsRefused
 
 SHARE = 0.03
-"""Share of seeds with a crowd."""
+"""Share of seeds with this workload."""
 NAME = ("ledger", "crowd")
 FIRST_CLIENT = 100
-"""The clients of a crowd are numbered from here on."""
+"""The first client number of these sessions."""
 CREDIT_BYTES = 1 << 20
 """Enough for a whole run. Viewers without credit are tested with the few clients of the workload."""
 LOOK_MS = 50.0
@@ -38,10 +38,12 @@ LOOK_MS = 50.0
 
 @dataclass(frozen=True, slots=True)
 class CrowdPlan:
-    """viewers: how many there are in all. sessions: how many sessions they share. comes_ms: when they come.
+    """The schedule for a mass audience: thousands of viewers of one document that share a few sessions.
 
-    leaves_ms: for each session, when some of its viewers leave. returns_ms: when its application ends and comes back with as
-    many. 0: never.
+    viewers: the total number of viewers.
+    comes_ms: when they arrive.
+    leaves_ms: for each session, when some of its viewers leave; 0 for never.
+    returns_ms: for each session, when its client restarts with all its viewers; 0 for never.
     """
 
     viewers: int
@@ -55,7 +57,7 @@ class CrowdPlan:
 
 
 def draw_crowd(streams: Streams) -> CrowdPlan | None:
-    """Draw the crowd of a seed, if it has one."""
+    """Generate the audience of a seed, if it has one."""
     source = streams.named("crowd")
     if source.random() >= SHARE:
         return None
@@ -70,10 +72,13 @@ def draw_crowd(streams: Streams) -> CrowdPlan | None:
 
 @dataclass(slots=True)
 class CrowdWork(Workload):
-    """Draws the writes that a crowd sees. There are few, because each concerns thousands."""
+    """A generator of the writes to a document with thousands of viewers.
+
+    There are few, because each fans out to all of them.
+    """
 
     def draw_shown(self) -> tuple[Work, ...]:
-        """A new ledger, and numbers for it."""
+        """Generate the creation of a ledger and appends to it."""
         self._add(20.0, 0, Kind.CREATE, *NAME, payload=b'{"first":0}')
         at_ms, pace_ms = 100.0, self.source.choice((150.0, 400.0))
         while at_ms < SAFETY_MS:
@@ -84,7 +89,7 @@ class CrowdWork(Workload):
 
 
 class CrowdSession(SessionClient):
-    """One session with many viewers."""
+    """A client session that holds many watches of the same document."""
 
     def __init__(self, world: World, number: int, viewers: int) -> None:
         super().__init__(world, FIRST_CLIENT + number)
@@ -94,7 +99,7 @@ class CrowdSession(SessionClient):
         self.open: dict[int, None] = {}
 
     def come(self) -> None:
-        """Open all watches, and connect. They are in the first frame."""
+        """Open all watches and then connect, so that they are all in the first frame."""
         self._watch()
         self.start()
 
@@ -106,7 +111,7 @@ class CrowdSession(SessionClient):
             self._step(Watched(self._ticket, *NAME))
 
     def leave(self) -> None:
-        """A third of the viewers leave, one by one."""
+        """Close a third of the watches, one by one."""
         for watch in list(self.open)[::3]:
             del self.open[watch]
             self.world.watches.closed(self.name, watch)
@@ -129,7 +134,7 @@ class CrowdSession(SessionClient):
 
 
 class Crowd(Observer):
-    """The crowd of one run, if it has one."""
+    """The driver of the workload in which thousands of viewers watch one document, if the scenario has it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -155,11 +160,11 @@ class Crowd(Observer):
                     world.after(max(1.0, world.safety_ms(at_ms) - world.now_ms), "call", action)
 
     def elected(self, shard: ShardId) -> None:
-        """A shard has a new leader, at which its viewers must be opened again."""
+        """Count a leader change that forces the viewers' watches to be reopened."""
         if self._sessions and shard == self.world.splits.shard_map.shard_of(*NAME):
             self.world.marks["crowds_moved"] += 1
 
     def finished(self) -> None:
-        """Everybody was served."""
+        """Count a run whose viewers were all served."""
         if any(session.open for session in self._sessions):
             self.world.marks["crowds_served"] += 1

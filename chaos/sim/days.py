@@ -1,11 +1,11 @@
-"""Stories of machines: nodes join, leave, die for good, are lost with their whole zone, or are restarted one by one.
+"""Membership scenarios (`Story`): nodes join, leave, die permanently, are lost with their zone, or restart one by one.
 
-Some seeds have one such story beside their other faults, and every run of `moot chaos days` has one. `StoryRunner` carries it
-out step by step, as a patient operator does: new nodes ask real members, nodes that leave are decommissioned at a member, and
-the placement controller moves the replicas. Once everything is healed, the story must come to its end.
+Some seeds have one such scenario in addition to their other faults, and every run of `moot chaos days` has one. `StoryRunner`
+executes it step by step, like a patient operator: new nodes contact real members, departing nodes are decommissioned through a
+member, and the placement controller moves the replicas. The scenario must finish once all faults are healed.
 
-A machine dies for good only if every configuration that any node knows keeps a quorum without it. And in all stories but the
-rolling restart, no other fault takes data that a node had synced.
+A machine dies permanently only if every configuration that any node knows keeps a quorum without it. Except in the rolling
+restart, no other fault destroys data that a node has synced.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 STORY_SHARE = 0.08
-"""Share of the seeds with the theme MIXED that have a story."""
+"""Share of the seeds with the theme MIXED that have a membership scenario."""
 RENEW_SHARE = 0.02
-"""Share of the same seeds that have the story RENEW, whatever else they drew."""
+"""Share of the same seeds that have the scenario RENEW, overriding any other choice."""
 RENEW_BYTES_PER_SECOND = 12_000
 RENEW_CHUNK_BYTES = 1_024
-"""In that story snapshots and history are so slow that history takes longer than several moves, as in a real cluster."""
+"""RENEW throttles transfers so that copying history takes longer than several moves, as in a real cluster."""
 RENEW_SPLITS_MAX = 2
 """With more shards to move, it would take too much of the time that a run has to converge."""
 LOOK_S = 0.05
@@ -65,17 +65,17 @@ STEADY = ("ledger", "steady")
 FIRST_NUMBER = 10_000_000
 ZONES = "abc"
 FROZEN_S = 2.0
-"""In the story UNWELL a process is frozen for so long."""
+"""How long the scenario UNWELL pauses a process."""
 UNWELL_S = 12.0
-"""Afterwards the network stays bad for so long. That is longer than gossip waits for others to confirm a suspicion."""
+"""How long the network then stays degraded. It is longer than gossip waits for a suspicion to be confirmed."""
 LOSS = 0.1
-"""Share of packets that are lost in the story UNWELL."""
+"""The packet loss rate in the scenario UNWELL."""
 RESENT_MS = 200.0
-"""How long it takes until a connection sends a lost packet again."""
+"""The retransmission delay for a lost packet."""
 
 
 class Story(enum.Enum):
-    """What happens to the machines."""
+    """A membership scenario, such as replacing a dead node, losing a zone or a rolling restart. `MEANING` describes each."""
 
     GROW = "3-5-3"
     REPLACE = "dead-node"
@@ -123,7 +123,7 @@ SIMULATED_ONLY = {
     Story.DEPLOY: "has bounds that only hold in simulated time",
     Story.RENEW: "needs timelines that forget code soon",
 }
-"""Why a story does not run with real nodes."""
+"""Why each of these scenarios cannot run with real nodes."""
 MARK_AT_END = {
     Story.GROW: "clusters_grown",
     Story.REPLACE: "machines_replaced",
@@ -134,26 +134,26 @@ MARK_AT_END = {
     Story.DEPLOY: "deployments_survived",
     Story.RENEW: "clusters_renewed",
 }
-"""The mark that is counted when a story has ended."""
+"""The coverage mark that is counted when each scenario finishes."""
 WAIT_MS_MAX = 900.0
-"""A write waits no longer than this when a node is killed and the others are well. That is less than an election timeout."""
+"""The maximum write latency when one node is killed and the others are healthy. It is less than an election timeout."""
 DEPLOYMENT_MS_MAX = 5_000.0
-"""Nor does a deployment wait longer than this, with all that nodes compile for it."""
+"""The maximum duration of a deployment in that situation, including compilation."""
 DEPLOY_PHASES = 3
-"""How long the story DEPLOY takes, in multiples of SAFETY_MS. It is about waiting writes, so they go on until its end."""
+"""The duration of the scenario DEPLOY, in multiples of SAFETY_MS. It measures write latency, so writes last until its end."""
 LAG_MAX = 50
 """How many entries a follower may be behind in a healthy cluster under load."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoryPlan:
-    """A story with its details.
+    """A membership scenario with its randomly chosen parameters.
 
     begins_ms: when it begins.
-    which: the index of the first node, or of the zone, that it concerns, modulo their number.
-    away_ms: how long a machine that comes back is away.
-    for_good: whether a lost zone never comes back.
-    phases: how long faults and writes go on, in multiples of SAFETY_MS.
+    which: the index of the first affected node or zone, modulo their number.
+    away_ms: the downtime of a machine that returns.
+    for_good: whether a zone is lost permanently.
+    phases: the duration of faults and writes, in multiples of SAFETY_MS.
     """
 
     story: Story
@@ -170,7 +170,7 @@ class StoryPlan:
 
 
 def draw_story(streams: Streams, story: Story | None = None) -> StoryPlan | None:
-    """Draw the story of a seed, if it has one. story: the one to use, in a seed that must have it."""
+    """Generate the membership scenario of a seed, if it has one. story: forces this scenario."""
     source = streams.named("days")
     drawn = source.random() < STORY_SHARE
     chosen: Story = source.choice([each for each in Story if each is not Story.RENEW])
@@ -202,15 +202,15 @@ def steady_work(clients: int, lasts_ms: float) -> tuple[Work, ...]:
 
 
 def shifted(faults: tuple[Fault, ...], by_ms: float) -> tuple[Fault, ...]:
-    """The same faults, later."""
+    """The given faults, delayed by `by_ms`."""
     return tuple(replace(fault, start_ms=fault.start_ms + by_ms, end_ms=fault.end_ms + by_ms) for fault in faults)
 
 
 def compatible(faults: tuple[Fault, ...], plan: StoryPlan) -> tuple[Fault, ...]:
-    """The faults that a run with this story may have. See the module.
+    """The faults that are allowed together with this membership scenario.
 
-    UNWELL and DEPLOY allow none: one checks that no healthy node is taken for dead, the other how long writes wait. No story
-    has a clock that is hours off: gossip drops the packets of such a node, and it counts as dead.
+    UNWELL and DEPLOY allow none, because they check for false failure detection and write latency. No scenario allows a clock
+    that is hours off: gossip drops the packets of such a node, so it would be declared dead.
     """
     if plan.story in (Story.UNWELL, Story.DEPLOY):
         return ()
@@ -219,9 +219,10 @@ def compatible(faults: tuple[Fault, ...], plan: StoryPlan) -> tuple[Fault, ...]:
 
 
 class StoryRunner(Observer):
-    """Carries out the story of one run, if it has one.
+    """A simulated operator that executes the run's membership scenario, if it has one.
 
-    leaving: nodes that were told to leave. loss: the share of gossip datagrams that are lost now.
+    leaving: the nodes that are being removed.
+    loss: the current loss rate of gossip datagrams.
     """
 
     def __init__(self, world: World) -> None:
@@ -234,7 +235,7 @@ class StoryRunner(Observer):
         self._task: asyncio.Task[None] | None = None
         self._step = ""
         self._secrets: dict[NodeId, SimulatedSecrets] = {}
-        """What the disk of each node has; empty in a plain cluster."""
+        """The secrets on each node's disk; empty in a plain cluster."""
         if self.plan is not None and self.plan.story is Story.STOLEN:
             self._secrets = {name: SimulatedSecrets(name) for name in world.first_names}
             world.network.believes = self._believes
@@ -250,7 +251,7 @@ class StoryRunner(Observer):
     # -- the processes of nodes --------------------------------------------------------------------------------------
 
     def booted(self, node: SimulatedNode) -> None:
-        """A process has started. It has no connections yet."""
+        """Start the membership tasks of a new process, which has no connections yet."""
         if self.plan is not None:
 
             def keep(nodes: Nodes) -> None:
@@ -260,29 +261,32 @@ class StoryRunner(Observer):
             node.membership = SimulatedMembership(node, zone, known, keep, self._secrets.get(node.name))
 
     def gone(self, node: SimulatedNode) -> None:
-        """A process has ended."""
+        """End the membership tasks of a process that has ended."""
         if node.membership is not None:
             membership, node.membership = node.membership, None
             membership.loop.end()
 
     def _tell_barred(self, name: NodeId, by: NodeId) -> None:
-        """Nodes that are removed together still hear each other, so they learn of it only from this."""
+        """Notify a node that a peer has fenced it.
+
+        Nodes that are removed together stay connected, so only this informs them.
+        """
         node = self.world.nodes[name]
         if node.membership is not None:
             node.run(partial(node.membership.members.on_barred, by))
 
     def zone_of(self, name: NodeId) -> str:
-        """The zone of a node. The three zones are filled in turn."""
+        """The zone of a node. Nodes are assigned to the three zones round-robin."""
         return ZONES[self.world.names.index(name) % len(ZONES)]
 
-    # -- the story ---------------------------------------------------------------------------------------------------
+    # -- the scenario ------------------------------------------------------------------------------------------------
 
     def begin(self) -> None:
         if self.plan is not None:
             self._task = self._loop.begin(self._run(self.plan))
 
     def unfinished(self) -> list[str]:
-        """Whether the story has not ended, or a removed node still has a connection."""
+        """Report an unfinished scenario, or a removed node that still has a connection."""
         if self.plan is None or self._task is None:
             return []
         if not self._task.done():
@@ -382,7 +386,7 @@ class StoryRunner(Observer):
             node.restart()
 
     async def _disturb(self, plan: StoryPlan) -> None:
-        """Cause what a healthy node may suffer without being taken for dead."""
+        """Inject the disturbances that a healthy node must survive without being declared dead."""
         world, network, names = self.world, self.world.network, self.world.first_names
         frozen, mute, unheard = [names[(plan.which + place) % len(names)] for place in range(3)]
         self._begin_step(f"{frozen} stands still, {mute} cannot send to {unheard}, a tenth of all packets is lost")
@@ -403,8 +407,10 @@ class StoryRunner(Observer):
             link.slow_ms = max(0.0, link.slow_ms - RESENT_MS * LOSS)
 
     async def _deploy(self, plan: StoryPlan) -> None:
-        """Deploy new code twice, and kill the leader each time while the code spreads. The second dies as soon as the first is
-        back and has the log. It has not compiled the code of all documents by then.
+        """Deploy new code twice, killing the leader each time while the code is being distributed.
+
+        The second leader is killed as soon as the first has rejoined and caught up on the log, before it has compiled the code
+        of all documents.
         """
         world = self.world
         victim = world.first_names[plan.which % len(world.first_names)]
@@ -429,7 +435,7 @@ class StoryRunner(Observer):
         self._check_waits()
 
     async def _until_logs_differ(self) -> None:
-        """Wait a little for a moment at which only one follower has the last entry of the steady load. Only it can win then."""
+        """Wait briefly until only one follower has the last entry of the steady load, so that only it can win an election."""
         shard = self.world.splits.shard_map.shard_of(*STEADY)
         replicas = [node.core.replicas[shard] for node in self.world.running()]
         for _ in range(GLANCES):
@@ -438,7 +444,7 @@ class StoryRunner(Observer):
             await asyncio.sleep(GLANCE_S)
 
     def _can_be_missed(self, name: NodeId) -> bool:
-        """Whether the others have a quorum without this node, and it has their log, but perhaps not applied it."""
+        """Whether the others have a quorum without this node, and every replica has the committed log, applied or not."""
         held = [replica for node in self.world.running() for replica in node.core.replicas.values()]
         committed = {replica.id: max(each.raft.commit_index for each in held if each.id == replica.id) for replica in held}
         return self._is_safe_without([name]) and all(replica.raft.last_index >= committed[replica.id] for replica in held)
@@ -449,7 +455,7 @@ class StoryRunner(Observer):
         return next((node.name for node in self.world.running() if node.core.replicas[shard].serves), None)
 
     def _check_waits(self) -> None:
-        """Each write of the steady load has its answer, and soon. Its outcome is never unknown."""
+        """Check that each write of the steady load completed within WAIT_MS_MAX, with a known outcome."""
         for call in self.world.history.calls:
             if call.name != STEADY or call.unary:
                 continue
@@ -473,7 +479,7 @@ class StoryRunner(Observer):
                     raise Violation("days", f"everybody is well, and {node.name} holds {dead} dead and orders {orders}")
             await asyncio.sleep(LOOK_S)
 
-    # -- steps of stories --------------------------------------------------------------------------------------------
+    # -- scenario steps ----------------------------------------------------------------------------------------------
 
     async def _until(self, step: str, holds: Callable[[], bool]) -> None:
         self._begin_step(f"until {step}")
@@ -481,7 +487,7 @@ class StoryRunner(Observer):
             await asyncio.sleep(LOOK_S)
 
     async def _join(self, name: NodeId) -> None:
-        """Add a new node. If it is refused because a clock is wrong, an operator sets all clocks and the node asks again."""
+        """Add a new node. If it is rejected because a clock is wrong, correct all clocks and retry."""
         world, node = self.world, self.world.nodes[name]
         store = world.streams.named(f"node/{name}/store").randbytes(node_metadata.STORE_BYTES)
         members = [other for other in world.names if not world.nodes[other].lost]
@@ -523,7 +529,7 @@ class StoryRunner(Observer):
         return self._secrets[node].believes(self._secrets[other], access)
 
     def _know_keys(self) -> bool:
-        """Whether all nodes run, and know the keys of all."""
+        """Whether all nodes are running and know each other's keys."""
         nodes = [node for node in self.world.nodes.values() if not node.lost]
         return all(node.up and len(node.core.metadata.current.access.nodes) == len(nodes) for node in nodes)
 
@@ -533,7 +539,7 @@ class StoryRunner(Observer):
         return all(node.up for node in nodes) and len({self._secrets[node.name].text for node in nodes}) == 1
 
     async def _replace_secrets(self, distrusted: str = "") -> None:
-        """Replace the secrets at some node. distrusted: a node that was stolen."""
+        """Rotate the secrets through any node. distrusted: a node that was stolen."""
         why, before = "nobody was asked yet", max(each.number for each in self._secrets.values())
         while why and max(each.number for each in self._secrets.values()) == before:
             self._begin_step(f"the secrets are replaced{f' because {distrusted} was stolen' if distrusted else ''}: {why}")
@@ -545,7 +551,7 @@ class StoryRunner(Observer):
             await asyncio.sleep(LOOK_S)
 
     async def _try_to_return(self, stolen: NodeId, copy: SimulatedSecrets) -> None:
-        """Whoever has a copy of the stolen node asks all others for the new secrets, as that node and as a new one."""
+        """Request the new secrets from all other nodes with a copy of the stolen node, under its name and under a new one."""
         world, node = self.world, self.world.nodes[stolen]
         store = world.streams.named(f"node/{stolen}/thief").randbytes(node_metadata.STORE_BYTES)
         while True:
@@ -553,7 +559,7 @@ class StoryRunner(Observer):
             for name, directory in ((stolen, node.core.liveness.store_id), (NodeId("thief"), store)):
                 for other in [each for each in world.running() if each.name != stolen]:
                     config, own = config_of(name, "a"), replace(copy, node=name)
-                    with contextlib.suppress(ClusterError):  # it is refused
+                    with contextlib.suppress(ClusterError):  # the attempt is rejected
                         answer = await introduce(node, other.name, config, CLUSTER, directory, own)
                         world.trust.told(stolen, name, other.name, answer.secrets)
 
@@ -563,7 +569,7 @@ class StoryRunner(Observer):
         return bool(found) and all(each is not None and each.standing is Standing.REMOVED for each in found)
 
     async def _kill(self, names: list[NodeId], *, for_good: bool) -> None:
-        """Kill these nodes at once, as soon as the others have a quorum without them."""
+        """Kill these nodes simultaneously, as soon as the others have a quorum without them."""
         await self._until(f"the others can do without {', '.join(names)}", lambda: self._is_safe_without(names))
         for name in names:
             node = self.world.nodes[name]
@@ -585,7 +591,7 @@ class StoryRunner(Observer):
         return all(is_quorum({replica for replica, node in each.places if node not in names}, each) for each in known)
 
     def _is_healthy(self) -> bool:
-        """Whether a rolling restart may go on: all nodes are connected, and all replicas have nearly caught up."""
+        """Whether a rolling restart may continue: all nodes are connected, and all replicas have nearly caught up."""
         nodes = [node for node in self.world.nodes.values() if not node.lost]
         if not all(node.answers and len(node.core.connected) >= len(nodes) - 1 for node in nodes):
             return False

@@ -1,4 +1,4 @@
-"""Runs each story of `chaos.sim.days` with many seeds: alone, which shows its own cost, and beside all other faults."""
+"""Runs each membership scenario of `chaos.sim.days` with many seeds: alone, to show its own cost, and with other faults."""
 
 from __future__ import annotations
 
@@ -25,12 +25,16 @@ PHASES = {
     Story.DEPLOY: DEPLOY_PHASES,
     Story.RENEW: 2,
 }
-"""How long each story takes if nothing else fails, in multiples of SAFETY_MS."""
+"""The duration of each scenario without other faults, in multiples of SAFETY_MS."""
 
 
 @dataclass(slots=True)
 class StoryRuns:
-    """The results of one story. alone: of runs without other faults. beside_faults: of runs with them."""
+    """The availability measurements and failures of one membership scenario over many seeds.
+
+    alone: the results of runs without other faults.
+    beside_faults: the results of runs with other faults.
+    """
 
     story: Story
     alone: list[Availability] = field(default_factory=list)
@@ -64,7 +68,7 @@ class StoryRuns:
 
 
 def figures(found: list[Availability]) -> dict[str, Any]:
-    """The longest times without an acknowledged write, and the share of time windows with one. None if there were no runs."""
+    """Summarize the longest write outages and the share of available time windows. Values are None without runs."""
     if not found:
         return {"pause_ms_median": None, "pause_ms_max": None, "available": None}
     pauses = [each.pause_ms for each in found]
@@ -77,7 +81,7 @@ def figures(found: list[Availability]) -> dict[str, Any]:
 
 
 def scenario_of(story: Story, seed: int, *, with_faults: bool) -> Scenario:
-    """The scenario of a seed with this story. with_faults: whether it has its other faults too."""
+    """The simulator scenario for a seed and a membership scenario. with_faults: whether to keep the seed's other faults."""
     plan = draw_story(Streams(seed), story)
     assert plan is not None
     scenario = draw(seed, replace(plan, phases=PHASES[story]))
@@ -85,12 +89,12 @@ def scenario_of(story: Story, seed: int, *, with_faults: bool) -> Scenario:
 
 
 def replay_command(story: Story, seed: int) -> str:
-    """The command that runs a story again with the same seed."""
+    """The command that replays a membership scenario with a seed."""
     return f"moot chaos days --story {story.value} --first {seed} --seeds 1"
 
 
 def run_stories(stories: list[Story], seeds: range, jobs: int, on_run: Callable[[], None]) -> list[StoryRuns]:
-    """Run each story with each seed, without and with other faults. on_run: called after each run."""
+    """Run each membership scenario with each seed, without and with other faults. on_run: called after each run."""
     runs = [(story, with_faults, seed) for story in stories for seed in seeds for with_faults in (False, True)]
     results = {story: StoryRuns(story) for story in stories}
     scenarios = [scenario_of(story, seed, with_faults=with_faults) for story, with_faults, seed in runs]

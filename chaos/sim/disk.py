@@ -1,14 +1,16 @@
-"""The disk of a simulated node: a memory engine with faults on request.
+"""The disk of a simulated node: an in-memory storage engine with fault injection.
 
-It keeps the promises of the real engine. A write is visible at once, a synced write survives, and a crash keeps a prefix of the
-unsynced writes. RocksDB behaves so because all families share one write-ahead log whose records have checksums.
+It gives the same guarantees as the real engine. A write is visible immediately, a synced write survives a crash, and a crash
+preserves a prefix of the unsynced writes. RocksDB behaves this way because all column families share one checksummed
+write-ahead log.
 
-A power cut is harsher: the first write behind that prefix is gone, and all later ones are on the disk. The engine must cut them
-off. But if a synced write is gone (`lose_a_synced_write`), it must report damage and not open. Each write says what was durable
-before it, and `cluster.storage.wal_recovery` decides by that, here as for real files.
+A power cut is harsher: the first write after that prefix is lost, but all later ones are on the disk, and the engine must
+discard them. If a synced write is lost (`lose_a_synced_write`), the engine must report corruption and fail to open. Each write
+records what was durable before it, and `cluster.storage.wal_recovery` uses that to tell the cases apart, as it does for real
+files.
 
-An observer sees every batch, and `durable` returns what a key would have after a power failure. So checkers can compare every
-message with what is really on the disk.
+An observer sees every batch, and `durable` returns the value that a key would have after a power failure. Checkers can
+therefore compare every message with the actual contents of the disk.
 """
 
 from __future__ import annotations
@@ -26,11 +28,11 @@ WriteSeen = Callable[["Disk", Batch], None]
 
 
 class Disk(MemoryEngine):
-    """One node's disk.
+    """A simulated disk: an in-memory storage engine that can lose unsynced writes, corrupt values and fail reads.
 
     seen: called with each batch before it is written.
-    rotten: keys with a damaged value, and the original value.
-    torn: why the disk cannot be opened. Empty if it can.
+    rotten: the original value of each corrupted key.
+    torn: why the disk cannot be opened; empty if it can.
     """
 
     __slots__ = ("_durable_before", "_log_damaged", "_reads_fail", "rotten", "seen", "torn")
@@ -103,9 +105,10 @@ class Disk(MemoryEngine):
         return key
 
     def misdirect(self, family: Family, place: random.Random) -> bytes | None:
-        """Store a copy of one value under the key of another. Returns that key, or None if nothing happened.
+        """Simulate a misdirected write: copy one value over another. Returns the overwritten key, or None if nothing changed.
 
-        The value of a damaged key is not copied. It may be an old one of the other key, which no checksum tells from a new one.
+        A corrupted value is never copied. It may be an old value of the target key, which no checksum can tell from a current
+        one.
         """
         keys = self._tables[family].keys
         if len(keys) < 2:
@@ -119,11 +122,11 @@ class Disk(MemoryEngine):
         return key
 
     def lose_a_synced_write(self) -> None:
-        """Call before a power cut: the newest synced write is gone too. Without a later write, nothing happens."""
+        """Make the next power cut also lose the newest synced write. It has no effect unless a later write exists."""
         self._log_damaged = bool(self._durable_before) and self._durable_before[-1] >= 0
 
     def copied(self) -> Disk:
-        """Another disk with what this one has now."""
+        """A copy of this disk's current contents."""
         found = Disk(self.seen)
         found.rotten, found.torn = dict(self.rotten), self.torn
         for family, table in self._tables.items():
@@ -133,7 +136,8 @@ class Disk(MemoryEngine):
     def after_crash(self, keep: int, *, power_cut: bool = False) -> Disk:
         """The disk after a restart: everything synced, and the first `keep` unsynced batches.
 
-        power_cut: the next batch is lost, and all later ones are on the disk. Raises Violation if the engine misjudges that.
+        power_cut: the next batch is lost, but all later ones are on the disk. Raises Violation if the engine misclassifies
+        this.
         """
         found = Disk(self.seen)
         found.rotten, found.torn = self.rotten, self.torn

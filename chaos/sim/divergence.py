@@ -1,27 +1,28 @@
-"""Documents that diverge on purpose: for a while, their handlers see a value on one node that does not come from the command.
+"""Injects divergence: for a while, the handlers of special documents see a nondeterministic value on one node.
 
-Only this module uses these documents. While they may differ, the checkers of equal replicas skip them, and a replica may give
-wrong answers. Once it is outvoted, the document must leave the epoch of these answers (`chaos.checkers.positions`). In the end
-every replica must have the same record with every acknowledged command once, and every report must say that it is healed.
+Only this module uses these documents. While their replicas may differ, the replica checkers skip them, and a replica may return
+wrong results. Once that replica is outvoted, the document must leave the epoch of those results (`chaos.checkers.positions`).
+At the end, all replicas must have the same checkpoint, containing every acknowledged command once, and every divergence report
+must be marked as healed.
 
-A node that crashes between the wrong command and its discovery may come back with a wrong document that nobody suspects until
-the next command. So every document gets one more command when all faults are over. A document that still differs gets another
-one later, because a short log no longer shows which documents a digest covers.
+A node that crashes between the divergent command and its detection may restart with a divergent document that goes unnoticed
+until the next command. Every document therefore gets one more command after all faults end. A document that still differs gets
+another one later, because a truncated log no longer shows which documents a digest covers.
 
-A document may freeze only if a voter could not testify, that is, say which state is right. The reason is determined at that
-moment:
-- the voter was away or unhealthy;
-- it lacked entries that every log has cut;
-- its state is a copy of a leader's state that was already wrong when nobody had noticed.
-Such a copy confirms nothing: its replica has run later commands correctly on a wrong state. If one of three replicas is wrong
-and another is a copy of it, no majority can know what is right. The simulator remembers the reason, because the document
-stays frozen after the reason is gone. Some documents see another value on every node. They must freeze.
+A document may freeze only if a voter could not vote on the correct state. The reason is determined when it freezes:
+- the voter was down or unhealthy;
+- it was missing entries that every log has compacted;
+- its state is a copy of a leader's state that had already diverged unnoticed.
 
-A document also freezes despite a majority while the semantics of the log have no heals (`older_code.py`).
+Such a copy confirms nothing, because its replica has run later commands correctly on a wrong state. If one of three replicas
+has diverged and another is its copy, no majority can know the correct state. The simulator records the reason, because the
+document stays frozen after the reason is gone. Some documents see a different value on every node, and must freeze.
 
-In most seeds an operator thaws frozen documents (`thaws.py`). From then on all replicas are equal, unless handlers see wrong
-values again. The document then has the chosen record and everything that was acknowledged in the new epoch. Anything else
-that was acknowledged before the thaw is gone: that is what the operator decided.
+A document also freezes despite a majority while the log's semantics version does not support healing (`older_code.py`).
+
+In most seeds an operator thaws frozen documents (`thaws.py`). All replicas are then equal, unless handlers diverge again. The
+document has the chosen checkpoint plus everything acknowledged in the new epoch. Any other write that was acknowledged before
+the thaw is lost, by the operator's decision.
 """
 
 from __future__ import annotations
@@ -69,7 +70,10 @@ PRINCIPAL = "planter@chaos"
 
 
 class Divergences(Checker):
-    """See the module. leaking: nodes on which handlers now see the node's name."""
+    """A checker that makes replicas of special documents diverge, and verifies that they heal or freeze for a valid reason.
+
+    leaking: the nodes on which handlers currently see the node's name as a nondeterministic value.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -85,13 +89,13 @@ class Divergences(Checker):
         self._undecided: dict[str, set[int]] = {}
         """For each document: the epochs in which it froze for a good reason. See the module."""
         self._frozen: set[tuple[str, int]] = set()
-        """All freezes that were looked at, as (key, epoch)."""
+        """All freezes that were already examined, as (key, epoch)."""
         self._wrong: dict[tuple[str, int], set[NodeId]] = {}
         """For each epoch of a document: the nodes on which a handler saw a wrong value."""
         self._again: set[tuple[str, int]] = set()
-        """Epochs in which a replica went wrong after an open report had called it right. That decision settles nothing now."""
+        """Epochs in which a replica diverged after an open report had declared it correct, which invalidates that decision."""
         self._thaws: dict[str, dict[int, tuple[tuple[int, int, int], list[int]]]] = {}
-        """For each document, the epochs that began with a thaw: its place in the log, and the numbers in the chosen record."""
+        """For each document, the epochs that began with a thaw: its log location, and the numbers in the chosen checkpoint."""
         self._thawed_epoch: dict[str, int] = {}
         """For each document: the newest epoch of a thaw that was acknowledged."""
         self._leaked: set[NodeId] = set()
@@ -102,7 +106,7 @@ class Divergences(Checker):
         self._turned_ms: dict[NodeId, float] = {}
         """When each node took its last turn."""
         self._back_ms: dict[NodeId, float] = {}
-        """When each node last came back after it had taken no turns for a while."""
+        """When each node last resumed after a period without turns."""
 
     def spaces(self) -> dict[str, bytes]:
         """The code that must be deployed: space and bundle."""
@@ -166,13 +170,13 @@ class Divergences(Checker):
         self._send(Kind.READ, key, b"", answered, consistency)
 
     def _on_shown(self, key: str, shown: Shown, healed: set[int]) -> None:
-        """healed: the epochs whose repair was complete when the request was sent."""
+        """Record a state that a client saw. healed: the epochs whose repair was complete when the request was sent."""
         if shown.position.epoch in healed:
             self._positions[key].check(shown)
         self._positions[key].show(shown)
 
     def _on_noted(self, key: str, number: int, thawed: int, reply: Reply) -> None:
-        """thawed: the newest epoch of an acknowledged thaw when the command was sent."""
+        """Check the response to a command. thawed: the newest epoch of an acknowledged thaw when the command was sent."""
         if reply.failure is None:
             self._acked[key][number] = reply.epoch
             if reply.epoch < thawed:
@@ -201,7 +205,7 @@ class Divergences(Checker):
         UnaryCall(self.world, source, operation, answered).start()
 
     def touch(self) -> None:
-        """All faults are over: send each document one more command."""
+        """Send each document one more command, after all faults have ended."""
         for key, created in self._created.items():
             if created:
                 self._note(key, "nothing")
@@ -264,7 +268,7 @@ class Divergences(Checker):
         return name[0] == SPACE and (name[1], epoch) in self._wrong
 
     def unfinished(self) -> list[str]:
-        """Commands without an answer, reports that are not settled, and replicas that differ."""
+        """Pending commands, unresolved reports, and replicas that differ."""
         found = [f"{self._in_flight} commands to {SPACE} are unanswered"] if self._in_flight else []
         for node in self.world.running() if not self.world.avoided else ():
             opened = node.core.divergences.reports.open.values()
@@ -276,7 +280,7 @@ class Divergences(Checker):
         return found + self.world.thaws.unfinished()
 
     def behind(self) -> list[str]:
-        """Documents whose alarms have not rung yet."""
+        """Documents whose alarms have not fired yet."""
         waiting = []
         for key in self._created:
             view = None if self.undecided((SPACE, key)) else self.world.final_view((SPACE, key), self.world.clients[0].name)
@@ -290,7 +294,7 @@ class Divergences(Checker):
         return bool(frozen) and max(frozen) >= max(self._thaws.get(name[1], (0,)))
 
     def turned(self, node: SimulatedNode) -> None:
-        """After a turn: if a document has just frozen, find out which voter could not testify."""
+        """Track divergence reports after a turn. If a document has just frozen, determine whether it had a valid reason."""
         if not self._injected:
             return
         for shard, replica in node.core.replicas.items():
@@ -311,7 +315,7 @@ class Divergences(Checker):
                     self.world.thaws.froze(report.space, report.key)
 
     def _note_copy(self, node: NodeId, shard: ShardId, replica: ShardReplica) -> None:
-        """Note whether a replica's state was replaced by a copy of a wrong one since the last look."""
+        """Record whether a replica has installed a snapshot of a possibly diverged state since it was last inspected."""
         generation = self._generations.get((node, shard))
         if generation == replica.cache.generation:
             return
@@ -340,7 +344,7 @@ class Divergences(Checker):
         return any(self._cannot_testify(leader, self.world.nodes[name], replica) for name in silent)
 
     def _cannot_testify(self, leader: SimulatedNode, node: SimulatedNode, led: ShardReplica) -> bool:
-        """Whether a voter has no valid answer: it is or was away, is unhealthy, holds a copied state or needs a snapshot."""
+        """Whether a voter has no valid vote: it is or was down, is unhealthy, holds a copied state or needs a snapshot."""
         replica = node.core.replicas.get(led.id) if node.up else None
         if replica is not None and replica.cache.copied_through:
             return True  # it repeats the state of a leader that may be wrong
@@ -369,7 +373,7 @@ class Divergences(Checker):
         return records
 
     def finished(self) -> None:
-        """No acknowledged command is lost or repeated, and no document is frozen without a reason."""
+        """Check that no acknowledged command is lost or duplicated, and that no document is frozen without a reason."""
         for node in self.world.running():
             for report in node.core.divergences.reports.all():
                 self.world.marks["divergences_found"] += 1
@@ -397,7 +401,7 @@ class Divergences(Checker):
             if live.epoch in self._positions[key].outvoted:
                 self._positions[key].check(Shown(live.position, state["sights"]))
             numbers: list[int] = state["numbers"]
-            # A command may run again once the document has forgotten its key (docs/consistency.md).
+            # A command may run again once the document has evicted its idempotency key (docs/consistency.md).
             doubled = len(set(numbers)) != len(numbers) and self.world.scenario.limits.keys_max > self._number
             if doubled or not acked.issubset(numbers):
                 raise Violation("divergence", f"{SPACE}/{key} holds {numbers}, acknowledged were {sorted(acked)}")

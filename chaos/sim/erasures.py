@@ -1,7 +1,7 @@
-"""An operator who erases documents that were told a secret, or only their past, while faults happen.
+"""Erases documents that held a secret, or only their history, during faults.
 
-Each document is told a number and forgets it again, so that only its history and the answers to its clients have it. Then it is
-erased. The checker looks for the number everywhere (`chaos.checkers.erasures`).
+A secret number is added to each document and subtracted again, so that it remains only in the history and the stored responses.
+The document is then erased, and `chaos.checkers.erasures` searches for the number everywhere.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
 DOCUMENTS = 3
 SECRETS = (10**15, 9 * 10**15)
-"""So long that no other number has the same digits by chance."""
+"""The range of secrets. They are long enough not to occur elsewhere by chance."""
 PAUSE_MS = (0.0, SAFETY_MS / 4)
 
 
 class Erasures(Observer):
-    """Erases DOCUMENTS documents, if the scenario says so."""
+    """A simulated operator that writes secrets to a few documents and then erases them, if the scenario enables it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

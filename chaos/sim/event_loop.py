@@ -1,9 +1,9 @@
 """An asyncio event loop on simulated time.
 
-With it the coroutines of a real node run unchanged, for example those that answer joining nodes or drain a node. A run still
-depends on its seed only, because the loop reads no clock, socket or thread.
+It runs the coroutines of a real node unchanged, such as those that serve joining nodes or drain a node. A run still depends
+only on its seed, because the loop uses no real clock, socket or thread.
 
-Invariant: no coroutine of a process runs after the process has ended, or while it is frozen.
+Invariant: no coroutine of a process runs after the process has ended, or while it is paused.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Runs = Callable[[Callable[[], None]], None]
 
 
 class Clock(Protocol):
-    """Simulated time, and what is to happen in it: that of a `World`, or of a document."""
+    """The interface to a simulated clock that can schedule callbacks, such as a `World` or a document's clock."""
 
     @property
     def now_ms(self) -> float: ...
@@ -29,16 +29,16 @@ class Clock(Protocol):
 
 
 class SimulatedLoop:
-    """The tasks of one process, and the part of an event loop that they use.
+    """A minimal asyncio event loop that runs the tasks of one simulated process on simulated time.
 
-    runs: called with each action. It runs the action now, later or never.
+    runs: called with each action, which it may run immediately, later or never.
     """
 
     def __init__(self, clock: Clock, runs: Runs = lambda action: action()) -> None:
         self._clock = clock
         self._runs = runs
         self.handled: tuple[type[Exception], ...] = ()
-        """Errors of `create_task` that do not end the run."""
+        """The exception types that do not fail the run when a task from `create_task` raises them."""
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._ending: deque[asyncio.Handle] | None = None
         self._loop = cast(asyncio.AbstractEventLoop, self)
@@ -65,12 +65,12 @@ class SimulatedLoop:
         return bool(self._tasks)
 
     def end(self) -> None:
-        """The process has ended: cancel its tasks. This is scheduled, because one of the tasks may be the caller."""
+        """Cancel the tasks of a process that has ended. Cancellation is deferred, because the caller may be one of them."""
         self._ending = deque()
         self._clock.after(0.0, "call", self._cancel)
 
     def end_now(self) -> None:
-        """The run is over."""
+        """Cancel all tasks immediately, at the end of the run."""
         self._ending = deque()
         self._cancel()
 
@@ -80,7 +80,7 @@ class SimulatedLoop:
             task.cancel()
         while self._ending:
             self._run(self._ending.popleft())
-        for task in self._tasks:  # their first step never came
+        for task in self._tasks:  # these tasks never started
             task.get_coro().close()
 
     # -- the interface that asyncio uses -----------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Draws the faults of a seed. There is a function for each kind; most kinds occur in about a third of the seeds."""
+"""Generates the faults of a seed, with one function per kind. Most kinds occur in about a third of the seeds."""
 
 from __future__ import annotations
 
@@ -78,10 +78,10 @@ def _leader_cuts(source: random.Random, names: list[NodeId], _: int) -> list[Fau
 
 
 def _rival_cuts(source: random.Random, names: list[NodeId], *, steady: bool) -> list[Fault]:
-    """Cut off the leader long enough for another to be elected, while the old one goes on.
+    """Partition the leader for long enough that another is elected while the old one still acts as leader.
 
-    The old leader has so slow a clock that it does not notice the time. With steady clocks, one voter still hears it instead.
-    Voters restart, and might forget their promises.
+    The old leader's clock runs so slowly that it does not time out. With steady clocks, it stays connected to one voter
+    instead. Voters restart, which tests that they still honor the leader's lease.
     """
     found: list[Fault] = []
     for start in (300.0, 1_500.0, 2_700.0):
@@ -100,13 +100,13 @@ LEASE_TRIALS_MS = (300.0, 1_500.0, 2_700.0)
 
 
 def _lease_trials(source: random.Random) -> list[Fault]:
-    """Let another leader be elected as early as promises allow, while the old leader knows nothing of it.
+    """Get a new leader elected as early as leases allow, without the old leader noticing. There are five kinds of trials:
 
     refused: the old leader's host refuses connections.
-    forsaken: it loses one voter after the other, and the last of them restarts.
-    deaf: it hears nothing after it has called a successor.
-    stopped: it is frozen just after it has read its clock.
-    late: all messages reach it late.
+    forsaken: it loses its voters one by one, and the last of them restarts.
+    deaf: it receives nothing after it has started a leadership transfer.
+    stopped: it is paused just after it has read its clock.
+    late: all messages to it are delayed.
     """
     found: list[Fault] = []
     for start in LEASE_TRIALS_MS:
@@ -130,7 +130,7 @@ def _lease_trials(source: random.Random) -> list[Fault]:
 
 
 def _storm(source: random.Random, names: list[NodeId]) -> list[Fault]:
-    """Cut off one leader after the other, while old messages still arrive."""
+    """Partition successive leaders while delayed messages still arrive."""
     links = tuple((one, other) for one in names for other in names if one != other)
     found: list[Fault] = [faults.Unruly(100.0, SAFETY_MS, links, 0.02, 0.3, 0.3, source.choice((300.0, 900.0)), False)]
     start = 150.0
@@ -232,7 +232,7 @@ def _high_water(source: random.Random, names: list[NodeId], _: int) -> list[Faul
 
 
 def _no_room(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
-    """One node, some, or all of them: those whose disks another program fills at the same time."""
+    """Fill the disks of one, some or all nodes at the same time, as another program would."""
     start, end = _span(source, 200, 2_500)
     return [faults.NoRoom(start, end, name) for name in source.sample(names, source.randint(1, len(names)))]
 
@@ -245,7 +245,7 @@ def _rot(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
         family = source.choice((Family.RECORDS, Family.RECORDS, Family.RECORDS, Family.LOG, Family.META, Family.HISTORY))
         found.append(faults.BitFlip(start, start, victim, family))
     restart, up = _span(source, 50, 300)
-    # Code rots at the restart, because a process that has compiled it does not read it again.
+    # Corrupt code at the restart, because a process that has compiled it does not read it again.
     found += [faults.BitFlip(restart, restart, victim, Family.BUNDLES) for _flip in range(source.choice((0, 2, 4, 6)))]
     found.append(faults.Crash(restart, up, victim, "anywhere", 1.0, False))
     return found
@@ -303,7 +303,7 @@ def _clocks_ahead(source: random.Random, names: list[NodeId], _: int) -> list[Fa
 
 
 def _wrong_clock(source: random.Random, names: list[NodeId], _: int) -> list[Fault]:
-    """One machine with local time in its hardware clock, with a flat battery, or with a wrong year."""
+    """Give one machine a wrong clock: local time in its hardware clock, a dead battery, or the wrong year."""
     start, end = _span(source, 200, 3_000)
     start = source.choice((0, start))
     hours = source.choice((-20_000, -2, 2, 2, 9_000))
@@ -374,12 +374,12 @@ COSTLY = faults.Wipe | faults.BitFlip | faults.Misdirected | faults.TornCrash | 
 
 
 class Theme(enum.Enum):
-    """What a seed is about.
+    """The focus of a seed, which determines its mix of faults.
 
-    MIXED: everything.
-    RIVALS: old leaders beside new ones, with slow clocks and reads all the time.
-    STORMS: leadership changes all the time, while old messages still arrive.
-    LEASES: leaders with leases, and reads all the time.
+    MIXED: all kinds of faults.
+    RIVALS: stale leaders that coexist with new ones, with slow clocks and continuous reads.
+    STORMS: constant leader changes while delayed messages still arrive.
+    LEASES: leader leases, with continuous reads.
     """
 
     MIXED = "mixed"
@@ -416,7 +416,7 @@ def draw_faults(streams: Streams, names: list[NodeId], clients: int, theme: Them
 
 
 def with_file_rot(drawn: tuple[Fault, ...], streams: Streams, names: list[NodeId]) -> tuple[Fault, ...]:
-    """The faults of a seed with large files. If these rot, then at the one node that may lose data."""
+    """Add file corruption to the faults of some seeds with large files. It hits only the one node that may lose data."""
     source = streams.named("faults/file_rot")
     if source.random() >= _LIKELIHOOD["file_rot"]:
         return drawn

@@ -1,7 +1,7 @@
-"""All faults, as data: when a fault begins and ends, what it affects, and how.
+"""All kinds of faults, as data: when a fault begins and ends, what it affects, and how.
 
-A fault is a value: it can be printed, left out or made shorter. `injector.py` carries faults out. Times are milliseconds
-since the start of the safety phase. A fault without a duration has end_ms == start_ms.
+A fault is a value, so it can be printed, omitted or shortened. `injector.py` injects faults. Times are in milliseconds since
+the start of the safety phase. An instantaneous fault has end_ms == start_ms.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CRASH_POINTS = ("anywhere", "stepped", "sending", "sent", "written", "synced", "
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Begins at start_ms and ends at end_ms."""
+    """The base class of injected faults. A fault is active from `start_ms` to `end_ms` of the safety phase."""
 
     start_ms: float
     end_ms: float
@@ -57,11 +57,11 @@ def _short(value: object) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Crash(Fault):
-    """The process of `node` dies at `point` and starts again at end_ms.
+    """A fault that crashes the process of `node` at `point` in a turn, and restarts it at `end_ms`.
 
-    keep: the share of the unsynced batches that survives. 1: only the process died. Less: the power failed.
-    host_down: a dial gets no answer. Otherwise it is refused, which proves that the process is down.
-    passes: how often the process passes the point before it dies there.
+    keep: the share of unsynced batches that survive: 1 for a process crash, less for a power failure.
+    host_down: whether connection attempts time out. Otherwise they are refused, which proves that the process is down.
+    passes: how many times the process passes the point before it crashes there.
     """
 
     node: NodeId
@@ -73,36 +73,40 @@ class Crash(Fault):
 
 @dataclass(frozen=True, slots=True)
 class PowerLoss(Fault):
-    """All nodes lose power at once. keep: see `Crash`. All writes behind the first lost one are on the disks."""
+    """A power failure on all nodes simultaneously. Writes after the first lost one still reach the disks.
+
+    keep: the share of unsynced batches that survive, as in `Crash`.
+    """
 
     keep: float
 
 
 @dataclass(frozen=True, slots=True)
 class Pause(Fault):
-    """The process is frozen. Its connections stay."""
+    """A fault that pauses a node's process while its connections stay open."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class LongStep(Fault):
-    """One step of a turn takes this long, as the view of a very large document does. Heartbeats are repeated meanwhile."""
+    """A fault that blocks a node in one long step, such as rendering a very large view. The node keeps sending heartbeats."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class Wipe(Fault):
-    """The process dies and starts again at end_ms with an empty directory under its old name. Peers must fence it."""
+    """A fault that crashes a node and restarts it at `end_ms` with its old name but an empty disk. Peers must fence it."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class TornCrash(Fault):
-    """The power of `node` fails, and its write-ahead log lacks a synced write, while a later one is there. The engine must not
-    open again. Without a later write it is an ordinary power cut.
+    """A power failure on `node` that loses a synced write from the middle of its write-ahead log.
+
+    The storage engine must then fail to open. If no later write exists, this is an ordinary power cut.
     """
 
     node: NodeId
@@ -110,7 +114,10 @@ class TornCrash(Fault):
 
 @dataclass(frozen=True, slots=True)
 class LeaderCrash(Fault):
-    """The node that then leads `shard` dies at `point` and starts again at end_ms. keep, passes: see `Crash`."""
+    """A fault that crashes the current leader of `shard` at `point` in a turn, and restarts it at `end_ms`.
+
+    keep, passes: as in `Crash`.
+    """
 
     shard: int
     point: str
@@ -123,13 +130,14 @@ class LeaderCrash(Fault):
 
 @dataclass(frozen=True, slots=True)
 class LeaderCut(Fault):
-    """The node that then leads `shard` is cut off from all other nodes, but not from its clients.
+    """A fault that partitions the current leader of `shard` from all other nodes, but not from its clients.
 
-    rate: how fast its monotonic clock runs meanwhile. With a slow clock it believes longer that it leads.
-    lag_ms: for so long afterwards only heartbeats reach it, as when one lane of a connection recovers before the others.
-    partly: one other node still reaches it. If last_ms is above 0, that node restarts after this time and is then cut off too.
-    way: "both", "inward" (it hears nobody, but is heard) or "outward" (it is not heard, but hears others).
-    refused: its host refuses connections, which proves to the others that its process is down.
+    rate: the speed of its monotonic clock during the fault. With a slow clock, it acts as leader for longer.
+    lag_ms: how long only heartbeats reach it afterwards, as when one connection to a peer recovers before the others.
+    partly: whether one other node still reaches it.
+    last_ms: if above 0, when that node restarts and is partitioned too.
+    way: "both", "inward" (it cannot receive) or "outward" (it cannot send).
+    refused: whether its host refuses connections, which the others take as proof that its process is down.
     """
 
     shard: int
@@ -143,7 +151,7 @@ class LeaderCut(Fault):
 
 @dataclass(frozen=True, slots=True)
 class LeaderSlow(Fault):
-    """Frames from and to the node that then leads `shard` take `delay_ms` longer on average."""
+    """A fault that delays frames to and from the current leader of `shard` by `delay_ms` on average."""
 
     shard: int
     delay_ms: float
@@ -151,8 +159,9 @@ class LeaderSlow(Fault):
 
 @dataclass(frozen=True, slots=True)
 class LeaderPause(Fault):
-    """The node that then leads `shard` is frozen just after it has read its clock. When it goes on, it uses that time for one
-    more turn, so it takes old messages for new ones.
+    """A fault that pauses the current leader of `shard` just after it has read its clock.
+
+    When it resumes, it uses the stale time for one more turn, and so treats old messages as recent.
     """
 
     shard: int
@@ -160,7 +169,7 @@ class LeaderPause(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Partition(Fault):
-    """Nothing passes on these links, in these directions. Connections break after `delay_ms` of silence."""
+    """A network partition that blocks the given directed links. Their connections break after `delay_ms` of silence."""
 
     links: tuple[Link, ...]
     delay_ms: float
@@ -168,7 +177,7 @@ class Partition(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Flapping(Fault):
-    """These links are cut and mended again and again. period_ms: the time for both."""
+    """A fault that repeatedly partitions and heals the given links, once per `period_ms`."""
 
     links: tuple[Link, ...]
     period_ms: float
@@ -176,7 +185,7 @@ class Flapping(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Slow(Fault):
-    """Frames on these links take `delay_ms` longer on average."""
+    """A fault that adds `delay_ms` of latency, on average, to frames on the given links."""
 
     links: tuple[Link, ...]
     delay_ms: float
@@ -184,17 +193,17 @@ class Slow(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Congested(Fault):
-    """The lanes of these links are full: the transport refuses all frames except heartbeats. Connections stay."""
+    """A fault that fills the send buffers of the given links, which stay connected but reject all frames except heartbeats."""
 
     links: tuple[Link, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Unruly(Fault):
-    """Frames of Raft, liveness and snapshots are lost, repeated or reordered, which a real connection never does.
+    """A fault that drops, duplicates or reorders Raft, liveness and snapshot frames, which a real connection never does.
 
-    late_ms: the average delay of a reordered or repeated frame.
-    breaks: whether the connection breaks at the end. Otherwise nobody learns that frames were lost.
+    late_ms: the average delay of a reordered or duplicated frame.
+    breaks: whether the connection breaks at the end. Otherwise neither node learns that frames were lost.
     """
 
     links: tuple[Link, ...]
@@ -207,21 +216,21 @@ class Unruly(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Break(Fault):
-    """The connections of these links break, or one lane of each. Frames in flight are lost."""
+    """A fault that breaks the connections on the given links, or one traffic class of each. Frames in flight are lost."""
 
     links: tuple[Link, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ClientBreak(Fault):
-    """A client's stream breaks."""
+    """A fault that breaks a client's stream to its gateway."""
 
     client: int
 
 
 @dataclass(frozen=True, slots=True)
 class ClientRestart(Fault):
-    """A client's process ends with all its state. The same user starts another one with a new session."""
+    """A fault that restarts a client process, which loses all its state and opens a new session for the same user."""
 
     client: int
 
@@ -231,7 +240,7 @@ class ClientRestart(Fault):
 
 @dataclass(frozen=True, slots=True)
 class SlowSync(Fault):
-    """Syncs take `delay_ms` longer. Above an election timeout the disk counts as hanging."""
+    """A fault that adds `delay_ms` to each disk sync of a node. Beyond an election timeout, the disk counts as hung."""
 
     node: NodeId
     delay_ms: float
@@ -239,14 +248,17 @@ class SlowSync(Fault):
 
 @dataclass(frozen=True, slots=True)
 class SyncFails(Fault):
-    """The next sync fails, which ends the process. It starts again at end_ms without its unsynced writes."""
+    """A fault that fails a node's next disk sync, ending its process. It restarts at `end_ms` without its unsynced writes."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class ReadsFail(Fault):
-    """Reads of one family, or of all, fail with an input/output error. This may end the process; it starts again at end_ms."""
+    """A fault that fails reads of one or all column families with an I/O error.
+
+    If the process exits, it restarts at `end_ms`.
+    """
 
     node: NodeId
     family: Family | None
@@ -254,42 +266,48 @@ class ReadsFail(Fault):
 
 @dataclass(frozen=True, slots=True)
 class WritesFail(Fault):
-    """Writes fail with an input/output error, which ends the process. It starts again at end_ms."""
+    """A fault that fails a node's disk writes with an I/O error, which ends its process. It restarts at `end_ms`."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class DiskFull(Fault):
-    """Writes are refused because the disk is full, which ends the process. It starts again at end_ms, with free space."""
+    """A fault that fails a node's writes with a disk-full error, ending its process.
+
+    It restarts at `end_ms` with free space.
+    """
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class DiskStalls(Fault):
-    """The engine blocks writes for a while, and the whole node waits."""
+    """A write stall in the storage engine, which blocks the whole node."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class HighWater(Fault):
-    """The disk is nearly full: the node accepts no commands."""
+    """A fault that puts a node's disk usage above its high-water mark, so that the node rejects commands."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class NoRoom(Fault):
-    """The disk is full, and later it has room again. Until then the node has its reserve, which is enough for votes."""
+    """A fault that temporarily fills a node's disk. The node keeps running on its disk reserve, which suffices for votes."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class BitFlip(Fault):
-    """One bit of one stored value of a family rots. Of BUNDLES only code does, and only if other nodes have it."""
+    """A fault that flips one bit of a stored value in a column family.
+
+    In BUNDLES it corrupts only code, and only if other nodes have a copy.
+    """
 
     node: NodeId
     family: Family
@@ -297,14 +315,14 @@ class BitFlip(Fault):
 
 @dataclass(frozen=True, slots=True)
 class FileRot(Fault):
-    """One bit of a large file rots, or of the note that says where its parts are. Only if other nodes have the file."""
+    """A fault that flips one bit in a large file or in its metadata, provided that other nodes have a copy of the file."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class Misdirected(Fault):
-    """The value of one key of a family also replaces the value of another key."""
+    """A misdirected write: the value of one key overwrites the value of another key in the same column family."""
 
     node: NodeId
     family: Family
@@ -315,9 +333,9 @@ class Misdirected(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Divergence(Fault):
-    """Handlers of a special document see a value on this node that does not come from their commands.
+    """A fault that makes replicas diverge: the handlers of a special document see a nondeterministic value on `node`.
 
-    everywhere: on every node, each with another value, so that no majority agrees.
+    everywhere: whether every node sees a different value, so that no majority agrees.
     """
 
     node: NodeId
@@ -329,7 +347,7 @@ class Divergence(Fault):
 
 @dataclass(frozen=True, slots=True)
 class ClockJump(Fault):
-    """The wall clock of a node is moved by `by_ms`."""
+    """A fault that steps a node's wall clock by `by_ms`."""
 
     node: NodeId
     by_ms: float
@@ -337,16 +355,16 @@ class ClockJump(Fault):
 
 @dataclass(frozen=True, slots=True)
 class ClocksAhead(Fault):
-    """The wall clocks of all nodes are ahead by `by_ms`, until they are set right."""
+    """A fault that sets the wall clocks of all nodes ahead by `by_ms`, until they are corrected at `end_ms`."""
 
     by_ms: float
 
 
 @dataclass(frozen=True, slots=True)
 class WrongClock(Fault):
-    """The machine of `node` starts again, with a wall clock that is far off. With start_ms 0 it is so from its first start.
+    """A fault that restarts `node` with a wall clock that is far off. If `start_ms` is 0, it is wrong from the first start.
 
-    The clock is set right at end_ms. Without a duration it stays wrong.
+    The clock is corrected at `end_ms`. If the fault has no duration, the clock stays wrong.
     """
 
     node: NodeId
@@ -355,7 +373,7 @@ class WrongClock(Fault):
 
 @dataclass(frozen=True, slots=True)
 class ClockSlew(Fault):
-    """The monotonic clock of a node runs at `rate` times its own speed."""
+    """A fault that runs a node's monotonic clock at `rate` times its normal speed."""
 
     node: NodeId
     rate: float

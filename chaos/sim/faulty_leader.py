@@ -1,13 +1,13 @@
-"""A fault that one leader keeps while all other nodes are healthy. Then a majority is healthy and must take over.
+"""A phase in which one leader stays faulty while all other nodes are healthy. The healthy majority must take over.
 
-A cluster must work when everything is healed, but also while only a majority is healthy. Only this test shows a leader that
-cannot lead and does not notice: it hears nobody, its disk hangs, or its process is frozen. Huang et al. (2017) call these
-gray failures.
+A cluster must work not only when everything is healed, but whenever a majority is healthy. Only this phase exposes a leader
+that cannot make progress and does not notice: it receives nothing, its disk hangs, or its process is paused. Huang et al.
+(2017) call these gray failures.
 
-Invariant: the other nodes can do without this leader. A record that rots on one node is restored from another, which takes a
-while. Meanwhile a replica that is far behind can get a snapshot only from a node with all records intact. If the leader is
-the only such node, its fault would be the second loss of the same state, which three replicas cannot survive. The same holds
-while one of three replicas has diverged and the other two must outvote it.
+Invariant: the other nodes do not depend on this leader. A corrupt checkpoint is repaired from another node, which takes time,
+and until then a lagging replica can get a snapshot only from a node whose checkpoints are all intact. If the leader is the only
+such node, its fault would be a second loss of the same state, which three replicas cannot survive. The same applies while one
+of three replicas has diverged and the other two must outvote it.
 """
 
 from __future__ import annotations
@@ -26,17 +26,19 @@ if TYPE_CHECKING:
 
 FOR_EVER_MS = 1e9
 SICK_SHARD = ShardId(1)
-"""Whose leader has the fault."""
+"""The shard whose leader gets the fault."""
 RECOVERY_MS = 5_000.0
-"""How long the test waits until rotten or diverged data is restored from another node."""
+"""How long the phase waits for corrupt or diverged data to be repaired from another node."""
 
 
 class LeaderFault(enum.Enum):
-    """DEAF: it receives nothing, but can send.
-    MUTE: it can send nothing, but receives.
-    HUNG: its syncs do not return.
-    FROZEN: its process is frozen, and its connections stay.
-    FULL: its disk is nearly full, so it takes no commands. Raft sees nothing wrong with it, so placement has to act.
+    """A kind of gray failure that a leader keeps after all other faults are healed.
+
+    DEAF: it can send but not receive.
+    MUTE: it can receive but not send.
+    HUNG: its disk syncs never return.
+    FROZEN: its process is paused, and its connections stay open.
+    FULL: its disk is nearly full, so it rejects commands. Raft cannot detect this, so the placement controller must act.
     """
 
     DEAF = "deaf"
@@ -50,9 +52,9 @@ SEEN_BY_RAFT = (LeaderFault.DEAF, LeaderFault.MUTE, LeaderFault.HUNG, LeaderFaul
 
 
 def begin_leader_fault(world: World, fault: LeaderFault) -> SimulatedNode | None:
-    """Begin a fault at the leader of shard 1 once the other nodes can do without it. Clients avoid that node.
+    """Inject a fault at the leader of shard 1, once the other nodes do not depend on it. Clients avoid that node.
 
-    Returns None if the others could not do without it within RECOVERY_MS, or if a node is missing.
+    Returns None if they still depend on it after RECOVERY_MS, or if a node is missing.
     """
     if any(node.lost or not node.up or node.wiped for node in world.nodes.values()):
         return None
@@ -90,11 +92,11 @@ def _dispensable_leader(world: World) -> SimulatedNode | None:
 
 
 def keeps_state(shard: ShardId, nodes: list[SimulatedNode]) -> bool:
-    """Whether these nodes can give a shard's state to all of them without help from another node.
+    """Whether these nodes can bring all their replicas of a shard up to date without help from another node.
 
-    They can while all their replicas are healthy: the one that is ahead sends the others a snapshot. A damaged replica can send
-    none. So a healthy replica must be able to continue from the log of each damaged one, which cuts its log no further while it
-    applies nothing. A replica with undetected rot may become damaged at any time, so it counts against the nodes.
+    They can if all their replicas are healthy, because the most advanced one sends snapshots to the others. A corrupt replica
+    cannot send a snapshot, so a healthy one must be able to catch up from its log, which is not compacted further while it
+    applies nothing. A replica with latent corruption may fail at any time, so it makes the result False.
     """
     healthy = []
     floor = 0
@@ -112,7 +114,7 @@ def keeps_state(shard: ShardId, nodes: list[SimulatedNode]) -> bool:
 
 
 def _has_undetected_rot(node: SimulatedNode, shard: ShardId) -> bool:
-    """Whether a rotten record of this shard is still on the disk. It may have been written again or deleted since."""
+    """Whether a corrupt checkpoint of this shard is still on the disk, and has not been overwritten or deleted."""
     for family, key in node.disk.rotten:
         if family is Family.RECORDS and key.startswith(shard.to_bytes(4, "big")):
             value = node.disk.peek(family, key)

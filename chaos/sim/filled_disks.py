@@ -1,4 +1,4 @@
-"""Another program fills all disks after everything was healed, and a leader dies: the next one must answer reads."""
+"""A phase in which all disks fill up after healing and a leader crashes. The new leader must still serve reads."""
 
 from __future__ import annotations
 

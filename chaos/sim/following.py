@@ -1,7 +1,7 @@
-"""A client that follows an aggregate through a whole run, and keeps a copy of what all documents give to it.
+"""A client that consumes the feed of an aggregate throughout a run, and maintains a copy of all documents' exports.
 
-Now and then it begins again with an earlier copy and the token that belongs to it, as if it had been restarted. It is never
-told an older value after a newer one. When everything has come to rest, its copy equals the documents.
+It occasionally resumes from an earlier copy and its token, as if it had restarted. It must never receive an older value after a
+newer one, and its copy must match the documents once the cluster has converged.
 """
 
 from __future__ import annotations
@@ -25,12 +25,15 @@ if TYPE_CHECKING:
 
 PAUSE_MS = 100.0
 SAVED_SHARE = 0.1
-"""Share of the answers after which the client saves its copy, or begins again with the one that it has saved."""
+"""The probability that the client saves its copy after a response, and the probability that it restores the saved one."""
 _WHO = str(Principal("follower", "sim"))
 
 
 class Following(Observer):
-    """Does this in one run, if the seed has documents that are counted."""
+    """A simulated feed consumer that checks that values never regress and that its copy converges to the documents.
+
+    It is active in seeds whose workload has an aggregate.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -41,7 +44,7 @@ class Following(Observer):
         self._copy: dict[str, int] = {}
         self._saved: tuple[str, dict[str, int]] = ("", {})
         self._newest: dict[str, int] = {}
-        """The last number that was told of each document."""
+        """The last number received for each document."""
         self._rests = False
 
     def begin(self) -> None:
@@ -49,8 +52,9 @@ class Following(Observer):
 
     @contextmanager
     def resting(self) -> Iterator[None]:
-        """Ask nothing meanwhile, so that leaders may forget what they have counted. The next question has them count again
-        and answer all who watch, also those whom they have failed to tell of a change.
+        """Suspend polling inside the block, so that leaders may drop their totals.
+
+        The next query would make them recount and update all watchers, including those that they had failed to notify.
         """
         self._rests = True
         yield
@@ -84,19 +88,19 @@ class Following(Observer):
         self.world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
 
     def _told(self, key: str, number: int) -> None:
-        """number: 0 if the document takes no part."""
+        """Apply one change from the feed. number: 0 if the document does not contribute to the aggregate."""
         if number < self._newest.get(key, 0) and not self._deleted(key):
             raise Violation("feeds", f"a follower is told that {key} has {number}, after {self._newest[key]}")
         self.world.marks["feeds_told"] += 1
         self._newest[key] = self._copy[key] = number
 
     def _deleted(self, key: str) -> bool:
-        """Whether somebody has tried to delete a document."""
+        """Whether any client has tried to delete a document."""
         name = (aggregates.SPACE, key)
         return any(call.kind is Kind.DELETE and call.name == name for call in self.world.history.calls)
 
     def behind(self) -> list[str]:
-        """Documents that are not as the copy has them."""
+        """Documents that differ from the client's copy."""
         if self._rests:
             return []
         found = []
@@ -104,7 +108,7 @@ class Following(Observer):
             try:
                 view = self.world.final_view(name, self.world.clients[0].name)
             except StorageDamaged:
-                continue  # rot that has not been read before
+                continue  # latent corruption that the node has not read yet
             number = view["number"] if view is not None else 0
             if self._copy.get(name[1], 0) != number:
                 found.append(f"{name[1]} has {number}, and a follower knows {self._copy.get(name[1], 0)}")

@@ -1,8 +1,8 @@
-"""Streams of clients to a node, with the gateway's part.
+"""Simulated streams between clients and a node, including the gateway's side.
 
-Client sessions have the real session of the gateway behind them. When the network breaks their stream, the session stays for a
-moment, as `cluster.gateway.websocket_sessions` keeps it. The client can go on with it over its next stream to the same life of
-the node. The gateway may not know by then that the earlier stream is broken.
+Client sessions are served by the real gateway session. When the network breaks a stream, the gateway keeps the session for a
+grace period, as `cluster.gateway.websocket_sessions` does. The client can resume it on a new stream to the same node process,
+possibly before the gateway has noticed that the old stream is broken.
 """
 
 from __future__ import annotations
@@ -32,17 +32,20 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 DELAY_MS = (0.1, 1.0)
-"""How long a frame takes between a client and its node."""
+"""The range of one-way latencies between a client and its node."""
 GRACE_MS: Final = 500.0
-"""Shorter than in a real gateway, so that clients sometimes come too late."""
+"""The grace period for resuming a session. It is shorter than in a real gateway, so that clients sometimes miss it."""
 LIMITS: Final = Limits(watches_max=100_000, outgoing_bytes_pause=500, outgoing_bytes_max=1_000)
-"""One turn often brings more than may wait for a slow reader. These clients read at full speed, so none may be cut off."""
+"""One turn often exceeds these buffer limits for slow readers. Simulated clients read at full speed and must not be dropped."""
 ANY_TIME_MS: Final = 1 << 47
-"""The gateway's clock, for the times of sessions. `chaos.checkers.newcomers` looks at those."""
+"""The gateway's clock for validating session timestamps, which `chaos.checkers.newcomers` checks instead."""
 
 
 class Stream:
-    """A client's stream to one life of a node."""
+    """The base class of a simulated ordered stream between a client and one node process.
+
+    It does not survive a node restart.
+    """
 
     def __init__(
         self,
@@ -75,7 +78,7 @@ class Stream:
 
     @abstractmethod
     def _take(self, frame: Frame) -> None:
-        """The gateway gets a frame."""
+        """Handle a frame that arrives at the gateway."""
 
     def _deliver(self, events: list[Reply | Delta]) -> None:
         self._down_ms = max(self._down_ms, self._world.now_ms + self._source.uniform(*DELAY_MS))
@@ -94,17 +97,17 @@ class Stream:
 
     @abstractmethod
     def _end(self) -> None:
-        """The gateway learns that the client is gone for good."""
+        """Notify the gateway that the client has left permanently."""
 
     def break_off(self) -> None:
-        """Close the stream for another one. The client is told."""
+        """Close the stream and notify the client, so that it opens another."""
         if self.open:
             self.close()
             self._on_end(self)
 
 
 class UnaryStream(Stream):
-    """The stream of a unary call, whose operations go to the node as they are."""
+    """A simulated stream for a unary call, which passes operations directly to the node without a session."""
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
@@ -119,13 +122,17 @@ class UnaryStream(Stream):
 
 
 class SessionStream(Stream):
-    """The stream of a client session. name: of the session. earlier: the stream that the client has lost."""
+    """A simulated stream for a client session, served by the real gateway `Session`.
+
+    name: the session's ID.
+    earlier: the client's broken stream, whose session this stream resumes if possible.
+    """
 
     def __init__(self, *given: Any, name: bytes, earlier: SessionStream | None) -> None:
         super().__init__(*given)
         kept = earlier.hand_over(self.node) if earlier is not None else None
         self.resumes = kept is not None
-        """Whether the client goes on with the session of the earlier stream."""
+        """Whether this stream resumes the session of the earlier stream."""
         session = kept or Session(_Backend(self.node), LIMITS, Caller(self._principal), lambda: ANY_TIME_MS)
         self._session: Session | None = session
         first = encode_frame(Frame(name, [], []))
@@ -135,14 +142,14 @@ class SessionStream(Stream):
             self._world.after(GRACE_MS, "call", self._inside, lambda session: session.end_left(left))
 
     def hand_over(self, node: SimulatedNode) -> Session | None:
-        """The session, for the client's next stream; None if it is over, or at another node."""
+        """Release the session to the client's next stream. Returns None if it has ended or belongs to another node."""
         if node is not self.node or self.life != node.lives:
             return None
         session, self._session = self._session, None
         return session
 
     def _inside(self, action: Callable[[Session], Any]) -> None:
-        """Do something with the session in the node's process."""
+        """Run an action on the session in the node's process."""
         session = self._session
         if session is not None and self.life == self.node.lives:
             self.node.run(lambda: action(session))
@@ -166,7 +173,7 @@ class SessionStream(Stream):
         self._session = None
 
     def lose(self) -> None:
-        """The network breaks the stream. The client is told, and the gateway perhaps."""
+        """Simulate a network failure that breaks the stream. The client notices it, and the gateway may."""
         if self.open:
             self.open = False
             if self._source.random() < 0.5:
@@ -176,7 +183,7 @@ class SessionStream(Stream):
 
 
 class _Backend:
-    """A node as `cluster.gateway.backend` describes it, as far as a session needs it."""
+    """An adapter that exposes a simulated node as the subset of `cluster.gateway.backend` that a session uses."""
 
     ready = True
     parts: Sequence[int] = ()
@@ -192,7 +199,7 @@ class _Backend:
 
 
 class _NodeStream:
-    """See `cluster.gateway.backend.Stream`. Sees to it that no id gets more replies than it had operations."""
+    """A `cluster.gateway.backend.Stream` to a simulated node, which checks that no operation gets more than one response."""
 
     follow: Follow | None = None
 

@@ -1,7 +1,7 @@
-"""A gateway and a leader are cut off from each other for good, while everybody else reaches both.
+"""A phase with a lasting partition between a gateway and a leader, both of which all other nodes can still reach.
 
-No shard lacks its leader, but the clients of that gateway do. The gateway has to redirect them, and each must be answered
-within SERVED_MS. `faulty_leader.py` tests the other case: a leader that is itself faulty.
+Every shard has a leader, but that gateway's clients cannot reach it. The gateway must redirect them, and each must be served
+within SERVED_MS. `faulty_leader.py` tests the case in which the leader itself is faulty.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 GATEWAY_PARTITION = 0.3
-"""Share of seeds in which this happens after everything else is healed."""
+"""Share of seeds that run this phase after all other faults are healed."""
 SERVED_MS = 20_000.0
 LOOK_MS = 50.0
 ARRIVES_MS = 250.0
-"""After the link is mended, messages between the two get this time to arrive before the next fault."""
+"""The time that messages between the two get to arrive after the link is healed, before the next fault."""
 PARTED_NUMBERS = 2_000_000
-"""Numbers from here on are appended to the ledger meanwhile."""
+"""The first number that this phase appends to the ledger."""
 NAME = ("ledger", "a")
 
 
 class Parting(Enum):
-    """How the two are parted."""
+    """The kind of network partition between a gateway and a leader."""
 
     UNHEARD = "the gateway has just started: it is connected to the leader, and has not heard it yet"
     ONE_WAY = "the gateway still hears the leader"
@@ -41,14 +41,14 @@ class Parting(Enum):
 
 
 def parting_of(seed: int) -> Parting:
-    """How they are parted in a seed."""
+    """The kind of partition that a seed uses."""
     return Streams(seed).named("parting/unheard").choices(list(Parting), (1, 1, 3))[0]
 
 
 def partition_gateway(world: World) -> None:
-    """Cut the leader of a document off from another node, send all clients there, and let each write until it is answered.
+    """Partition a document's leader from another node, move all clients to that node, and wait until each completes a write.
 
-    Raises Violation if a client is not answered in time. Does nothing if a node is missing: the two may then need each other.
+    Raises Violation if a client is not served in time. Does nothing if a node is missing, because a quorum may then need both.
     """
     pair = _pair(world)
     if pair is None or world.operator.unfinished():

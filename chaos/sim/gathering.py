@@ -1,7 +1,7 @@
-"""All clients gather at one gateway, as after failures of all others. They must spread again while they write and watch.
+"""A phase in which all clients connect to one gateway, as after a failure of the others, and must be rebalanced under load.
 
-The rule is the real one, `cluster.session.spreading`, with small numbers. As on real nodes, a gateway knows only how many
-clients the others had a while ago. The other checkers see whether a client loses anything on the way, or does it twice.
+It uses the real policy, `cluster.session.spreading`, with small thresholds. As on real nodes, a gateway has only stale client
+counts for the others. The other checkers detect any operation that is lost or duplicated during a move.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 GATHERING: Final = 0.1
-"""Share of seeds in which this happens when the cluster has converged."""
+"""Share of seeds that run this phase after convergence."""
 RULES: Final = spreading.SpreadRules(surplus_min=1, asked_max=2, stays_ms=300.0)
 LOOK_MS: Final = 100.0
 SPREAD_MS: Final = 20_000.0
 REST_MS: Final = 1_000.0
-"""Once spread, nobody is asked for so long."""
+"""How long no client may be redirected before the rebalancing counts as finished."""
 FIRST_CLIENT: Final = 200
 CLIENTS: Final = 12
-"""More than the few clients of the workload, numbered from FIRST_CLIENT on."""
+"""The number of clients added to those of the workload, numbered from FIRST_CLIENT."""
 WRITE_EVERY: Final = 4
-"""Clients write at one look in so many. No more of them write than the document remembers: others would have to begin anew."""
+"""Each client writes once in this many rounds. Only as many write as fit in the session table, to avoid evictions."""
 GATHERED_NUMBERS: Final = 3_000_000
-"""Numbers from here on are appended to the ledger meanwhile."""
+"""The first number that this phase appends to the ledger."""
 NAME: Final = ("ledger", "a")
 
 
 def gather_clients(world: World) -> None:
-    """Send all clients to one gateway, and wait until they are spread. Raises Violation if that takes too long."""
+    """Move all clients to one gateway, and wait until they are rebalanced. Raises Violation on a timeout."""
     names = [node.name for node in world.running()]
     if len(names) < 2:
         return
@@ -65,7 +65,7 @@ def _served(clients: list[SessionClient], names: list[NodeId]) -> dict[NodeId, l
 
 
 def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> None:
-    """Let each gateway look at its clients again and again, until all serve about as many and none has any to ask."""
+    """Run each gateway's rebalancing policy repeatedly, until the load is even and no gateway redirects any client."""
     source = world.streams.named("gathering")
     since_ms = dict.fromkeys(clients, world.now_ms)
     known = served = _served(clients, names)

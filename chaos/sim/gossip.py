@@ -1,8 +1,8 @@
-"""The gossip of a simulated node: the real core. Its datagrams and streams use the simulated links between nodes.
+"""Gossip for a simulated node: the real protocol core, with datagrams and streams over the simulated links.
 
-Only runs with a story of `chaos.sim.days` have gossip. The placement controller then acts on it, as on a real node. Datagrams
-are lost where a link is cut, and at the rate that the story sets. `chaos.gossip` has a simulator of its own for large clusters
-and for the promises of gossip itself.
+Only runs with a membership scenario (`chaos.sim.days`) use gossip. The placement controller then acts on it, as on a real node.
+Datagrams are lost on partitioned links, and at the rate that the scenario sets. `chaos.gossip` has a separate simulator for
+large clusters and for the guarantees of gossip itself.
 """
 
 from __future__ import annotations
@@ -38,8 +38,11 @@ Answer = Callable[[bytes], None]
 
 
 class SimulatedGossip:
-    """The gossip of one process. own: its address. known: the nodes of the cluster when it last ran. secrets: None in a plain
-    cluster.
+    """The driver that connects one process's real gossip core to the simulated network and clock.
+
+    own: the node's address.
+    known: the cluster's nodes when the node last ran.
+    secrets: the cluster secrets; None in a plain cluster.
     """
 
     def __init__(
@@ -136,7 +139,7 @@ class SimulatedGossip:
 
     @property
     def _key(self) -> str:
-        """What seals the gossip of this node; empty if the cluster is plain."""
+        """The key that encrypts this node's gossip; empty in a plain cluster."""
         return self._secrets.text if self._secrets is not None else ""
 
     def _arrive(self, host: NodeId, key: str, arrives: Callable[[SimulatedGossip], None]) -> None:
@@ -145,7 +148,7 @@ class SimulatedGossip:
             membership.gossip._run(lambda: arrives(membership.gossip))
 
     def _ask(self, request: StreamRequest) -> None:
-        """Send a request on a connection of its own. It loses nothing, but may not be established."""
+        """Send a request over its own connection, which is reliable but may fail to be established."""
         waits = [True]
 
         def ended(event: Event) -> None:

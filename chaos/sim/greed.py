@@ -1,8 +1,8 @@
-"""Messages that take long, while the faults go on. In some seeds a crowd sends them, or one greedy user.
+"""A workload of expensive messages during faults. In some seeds, many users or one greedy user send them.
 
-Every replica works for so long, and handles nothing else meanwhile. So answers are late, clients repeat what still waits,
-leaders refuse what would wait too long, and a node that restarts has much to run again. No time is judged here, as in
-`chaos.sim.overload`: with faults, any wait is possible. The usual promises must hold.
+Each message blocks every replica while it runs. Responses are therefore slow, clients retry pending operations, leaders shed
+load, and a restarted node has a long replay. Unlike `chaos.sim.overload`, this workload checks no latency bound, because faults
+can cause any delay. The usual invariants must hold.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from chaos.sim.workload import Work, Workload
 from cluster.session.operations import Kind
 
 SHARE: Final = 0.08
-"""Share of seeds without a story that have such messages."""
+"""Share of seeds with this workload, among those without a membership scenario."""
 KEYS: Final = ("d0", "d1")
 CROWD: Final = 12
-"""More users that these seeds have. The first of them is the greedy one."""
+"""The number of additional users in these seeds. The first is the greedy user."""
 GREEDY_STEPS: Final = (2 * STEPS, 8 * STEPS)
 
 
 @dataclass(slots=True)
 class GreedyWork(Workload):
-    """Draws what the last `CROWD` clients send."""
+    """A generator of expensive messages that overload the cluster, sent by the last `CROWD` clients."""
 
     def draw_greed(self) -> tuple[Work, ...]:
-        """For a part of the time they ask for up to three times what a node can do."""
+        """Generate bursts that offer up to three times a node's capacity."""
         source = self.source
         if source.random() >= SHARE:
             return ()

@@ -1,6 +1,6 @@
-"""Makes clocks, sockets, threads and global randomness raise while a simulation runs: they would make a replay differ.
+"""Makes real clocks, sockets, threads and global randomness raise during a simulation, because they would break replay.
 
-Linters keep them out of the deterministic layers. This guard finds what a linter does not see. Other threads of the process,
+Linters keep them out of the deterministic layers, and this guard catches what the linters miss. Other threads of the process,
 such as a progress bar, are not affected.
 """
 
@@ -50,9 +50,11 @@ AMBIENT: tuple[tuple[Any, str], ...] = (
 
 
 class AmbientAccess(BaseException):
-    """Simulated code used a clock, a socket, a thread or global randomness. A BaseException, so that no handler swallows it.
+    """The error raised when simulated code uses a real clock, a socket, a thread or global randomness.
 
-    what: the function, for example time.monotonic.
+    It is a BaseException, so that no exception handler swallows it.
+
+    what: the forbidden function, for example time.monotonic.
     """
 
     def __init__(self, what: str) -> None:

@@ -1,6 +1,6 @@
-"""Viewers that leave just when their gateway has lost the leader of their watch, and come back a moment later.
+"""Viewers that close a watch just as their gateway loses its leader, and reopen it shortly afterwards.
 
-The gateway opens such a watch again within some milliseconds. Clients that leave at random times hardly ever meet those.
+The gateway fails over within milliseconds, so clients that leave at random times would almost never hit this window.
 """
 
 from __future__ import annotations
@@ -21,19 +21,22 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SHARE: Final = 0.25
-"""Share of seeds in which this happens."""
+"""Share of seeds with this behavior."""
 LEAVING_SHARE: Final = 0.3
-"""Share of these watches that end. The others must go on at the next leader."""
+"""Share of the affected watches that are closed. The others must resume at the next leader."""
 AWAY_MS: Final = (0.0, 10.0, 200.0)
 
 
 def is_impatient(scenario: Scenario) -> bool:
-    """Whether the viewers of this seed do that."""
+    """Whether this seed closes watches during failovers."""
     return scenario.authored is None and Streams(scenario.seed).named("impatient").random() < SHARE
 
 
 class Impatience(Observer):
-    """Does this in one run, with the documents whose viewers come and go anyway."""
+    """An observer that closes and reopens watches during leader failovers.
+
+    It affects only documents whose viewers also leave.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -41,7 +44,7 @@ class Impatience(Observer):
         self._source = world.streams.named("impatience")
         self._names = {(work.space, work.key) for work in world.scenario.work if work.kind is Kind.UNWATCH}
         self._seen_ms: dict[tuple[NodeId, int], float] = {}
-        """For each life of a gateway: when it tries the last watch again that was looked at."""
+        """For each gateway process: the retry time of the last watch that was considered."""
 
     def turned(self, node: SimulatedNode) -> None:
         waiting = node.core.streams._failover._queue

@@ -1,4 +1,4 @@
-"""Carries faults out: begins and ends each of them."""
+"""Injects the faults of a scenario into the simulated cluster."""
 
 from __future__ import annotations
 
@@ -33,18 +33,20 @@ def _ways(outward: Link, inward: Link, way: str) -> tuple[Link, ...]:
 
 
 SLOWED: Final = 0.5
-"""How often an operator corrects the time of documents after all clocks were ahead."""
+"""The probability that an operator slows document time to correct it after all clocks were ahead."""
 SLOW: Final = 0.5
 
 
 class Injector:
-    """Begins and ends the faults of one run. counts: how many faults of each kind began.
+    """The fault injector, which starts and ends the faults of one run.
 
-    The other tables have an entry for each fault in progress, by the id of the fault:
-    _frozen: the life of the node that the fault froze.
-    _flapping: whether its links are cut at the moment.
-    _found: the fault at the node that led, in place of a fault at "the leader".
-    _slewed, _stopped: the leader whose clock it changed or that it froze.
+    counts: the number of started faults of each kind.
+
+    The other tables have one entry per active fault, keyed by the fault's `id`:
+    _frozen: the process incarnation that the fault paused.
+    _flapping: whether the fault's links are currently partitioned.
+    _found: for a fault that targets a leader, the equivalent fault at the node that was leading.
+    _slewed, _stopped: the leader whose clock the fault changed, or that it paused.
     """
 
     def __init__(self, world: World) -> None:
@@ -168,7 +170,7 @@ class Injector:
             self._world.network.links[link].congested += more
 
     def flap(self, fault: faults.Flapping) -> None:
-        """Cut or mend the links of a flapping fault, and schedule the next change."""
+        """Partition or heal the links of a flapping fault, and schedule the next change."""
         if id(fault) not in self._flapping:
             return
         network = self._world.network
@@ -246,7 +248,7 @@ class Injector:
             node.wall_jump_ms += fault.by_ms
 
     def _spare_code(self, node: SimulatedNode) -> list[bytes]:
-        """The bundles of a node that two others have synced, too. One of these may be the leader that stays faulty."""
+        """The bundles of a node that two other nodes have synced. Two, because one may be the leader that stays faulty."""
         others = [other.disk for other in self._world.nodes.values() if other is not node and not other.gone]
         return [
             code
@@ -257,12 +259,12 @@ class Injector:
         ]
 
     def _spare_files(self, node: SimulatedNode) -> list[bytes]:
-        """The same for large files: the keys of their notes and parts."""
+        """The metadata and chunk keys of the large files that two other nodes have synced."""
         others = [other.disk for other in self._world.nodes.values() if other is not node and not other.gone]
         store, found = FileStore(node.disk), []
         for hash in self._world.uploading.hashes:
             note = keys.file_whole(hash)
-            with suppress(StorageError):  # it has rotted already, or the disk cannot be read
+            with suppress(StorageError):  # already corrupt, or the disk is unreadable
                 file = store.find(hash)
                 if file is not None and sum(disk.durable(Family.BUNDLES, note) is not None for disk in others) >= 2:
                     found += [note, *[keys.file_part(file.receipt, number) for number in range(part_count(file.size))]]

@@ -1,13 +1,13 @@
-"""Deploys new code while faults happen. Nodes that miss it must fetch it, and apply waits until they have.
+"""Deploys a new space during faults. Nodes that miss its code must fetch it, and apply stalls until they have it.
 
-All other code is deployed everywhere before the first fault. This space is deployed later and used at once, and every
-operation must be answered, however late the code reaches the leader. The content of the answers is not checked here: a leader
-that is cut off may refuse a document or space that it does not know yet. Such a refusal changes nothing, and the operation
-may be repeated. The checkers for all documents compare replicas and records.
+All other spaces are deployed everywhere before the first fault. This one is deployed later and used immediately, and every
+operation must get a response, however late the code reaches the leader. The responses are not checked here: a partitioned
+leader may reject a document or space that it does not know yet. Such a rejection changes nothing, so the operation may be
+retried. The general checkers compare replicas and checkpoints.
 
-In half of these seeds the code comes in parts, as large code does.
+In half of these seeds, the code is uploaded in chunks, like a large bundle.
 
-The code counts as code that an engine runs, like a document in WebAssembly, so new documents wait until a quorum has it.
+The code is marked as engine-run, like WebAssembly, so new documents wait until a quorum has compiled it.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ if TYPE_CHECKING:
 SPACE = "novelty"
 BUNDLE = from_path(Path(novelty.__file__)).encode()
 SHARE = 0.3
-"""Share of seeds in which this happens."""
+"""Share of seeds with a late deployment."""
 DOCUMENTS = 3
 PARTS = 3
 RAISES = 3
-"""Messages to each document, one after the other."""
+"""The number of sequential messages to each document."""
 AGAIN_MS = 20.0
 _OPERATOR = str(Principal("operator", "moot"))
 _WHO = str(Principal("novice", "sim"))
@@ -49,14 +49,14 @@ _WHO = str(Principal("novice", "sim"))
 
 @cache
 def compiled() -> DocumentProgram:
-    """The code. While this process keeps it, all nodes use what it declares."""
+    """The compiled program. It is cached, so that all simulated nodes share its modified declaration."""
     program = BundleLoader().load(BUNDLE)
     program.declaration.engine = "simulated"
     return program
 
 
 class LateDeployment(Observer):
-    """Deploys the space in one run, if the seed draws that."""
+    """A simulated client that deploys a new space during faults and uses it immediately, in the seeds that enable it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -69,14 +69,14 @@ class LateDeployment(Observer):
 
     @staticmethod
     def is_native(bundle: bytes) -> bool:
-        """Whether an engine runs this code, so that compiling it can take long."""
+        """Whether an engine runs this code, which makes its compilation slow."""
         return bundle == BUNDLE
 
     def begin(self) -> None:
         self.world.after(self._at_ms, "call", self._deploy)
 
     def unfinished(self) -> list[str]:
-        """Operations without an answer."""
+        """Operations that still await a response."""
         return [f"{self._waiting} operations of {SPACE}, which was deployed late, are unanswered"] if self._waiting else []
 
     def _deploy(self) -> None:
@@ -86,7 +86,7 @@ class LateDeployment(Observer):
             self._decide("deploy", {"bundle": base64.b64encode(BUNDLE).decode()}, self._deployed)
 
     def _send_part(self, sent: tuple[str, ...]) -> None:
-        """Send the next part, or deploy those that were sent."""
+        """Send the next chunk, or deploy the chunks that were sent."""
         size = -(-len(BUNDLE) // PARTS)
         if len(sent) == PARTS:
             self._decide("deploy_parts", {"parts": sent}, self._deployed)
@@ -104,7 +104,7 @@ class LateDeployment(Observer):
 
     def _deployed(self, reply: Reply) -> None:
         if self._in_parts and reply.failure is not None and reply.failure.reason == InvalidBundle.reason:
-            self._send_part(())  # a new leader may have the decisions from a snapshot, and not the parts
+            self._send_part(())  # a new leader may have received the cluster metadata in a snapshot, without the chunks
             return
         assert reply.failure is None, reply.failure
         self.world.marks["spaces_deployed_late"] += 1

@@ -1,8 +1,7 @@
-"""Brings messages between documents again, late, as a slow node or a replaced leader would.
+"""Delivers late duplicates of messages between documents, as a slow node or a deposed leader would.
 
-Some come as copies of what was sent. Others are brought by the real `DeliveryStateMachine`, which knows nothing of what has
-happened to the
-item since. `chaos.checkers.sends` notices if one runs again.
+Some are verbatim copies. Others are delivered by a real `DeliveryStateMachine` that is unaware of what has happened to the
+message since. `chaos.checkers.sends` detects a message that runs twice.
 """
 
 from __future__ import annotations
@@ -27,12 +26,12 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SHARE = 0.3
-"""Share of messages that come again."""
+"""Share of messages that are duplicated."""
 WITHIN_MS = (0.0, 1_500.0)
 
 
 class LateItems(Observer):
-    """Does this in one run."""
+    """An observer that redelivers some committed messages between documents after a delay, to test deduplication."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -50,7 +49,7 @@ class LateItems(Observer):
                 self.world.after(self._source.uniform(*WITHIN_MS), "call", self._begin, again, command)
 
     def unfinished(self) -> list[str]:
-        """Messages without an answer."""
+        """Duplicates that still await a response."""
         return [f"{self._waiting} late messages between documents are unanswered"] if self._waiting else []
 
     def _begin(self, again: Callable[[LogCommand], None], command: LogCommand) -> None:
@@ -64,7 +63,7 @@ class LateItems(Observer):
         self._ask(Kind.DELIVER, f"{command.space}/{command.key}", command.principal, "", command.payload)
 
     def _bring(self, command: LogCommand) -> None:
-        """Do what a leader does that finds the item in its state."""
+        """Deliver the message as a leader would if it found the message in the sender's outbox."""
         machine, target, sender = DeliveryStateMachine(), f"{command.space}/{command.key}", sender_in(command.principal)
         delivery = decode_delivery(command.payload)
 
@@ -90,7 +89,7 @@ class LateItems(Observer):
     def _ask(
         self, kind: Kind, document: str, who: str, channel: str, payload: bytes, then: Callable[[Reply], None] | None = None
     ) -> None:
-        """Send an operation. then: called with the answer unless it is a refusal."""
+        """Send an operation. then: called with the response if the operation succeeds."""
         space, _, key = document.partition("/")
         self._waiting += 1
         operation = Operation(0, kind, space, key, who, channel, payload, cause=NO_CAUSE)  # the original entry has the cause

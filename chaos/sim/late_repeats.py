@@ -1,7 +1,7 @@
-"""A client that repeats calls under their idempotency keys late, when the document has forgotten their answers.
+"""A client that retries calls after the document has evicted their idempotency keys.
 
-It sends more keyed messages to a document of its own than the document remembers, one after the other. Then it repeats some of
-the first ones. Each must get its first answer or OUTCOME_UNKNOWN. `chaos.checkers.commands` notices if one runs again.
+The client sends more keyed messages to its own document than the document retains, and then retries some of the first. Each
+retry must return the original response or OUTCOME_UNKNOWN. `chaos.checkers.commands` detects one that runs again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SHARE = 0.4
-"""Share of seeds in which this happens, among those whose documents remember few keys."""
+"""Share of seeds with late retries, among those whose documents retain few keys."""
 SESSIONS_MAX = 16
 REPEATS = 3
 REPEATED_WITHIN_MS = 2_000.0
@@ -28,7 +28,7 @@ _WHO = str(Principal("tardy", "sim"))
 
 
 class LateRepeats(Observer):
-    """Does this in one run, if the seed draws that."""
+    """A simulated client that retries calls after their idempotency keys were evicted, in the seeds that enable it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -45,7 +45,7 @@ class LateRepeats(Observer):
         self.world.after(self._at_ms, "call", self._send, Kind.CREATE, "", b"{}")
 
     def unfinished(self) -> list[str]:
-        """Operations without an answer."""
+        """Operations that still await a response."""
         return [f"{self._waiting} operations under idempotency keys are unanswered"] if self._waiting else []
 
     def _send(self, kind: Kind, channel: str, payload: bytes) -> None:

@@ -1,4 +1,4 @@
-"""A node that runs alone: with the real code, but without faults, and without checkers that look on."""
+"""A node that runs production code alone, without faults or checkers."""
 
 from __future__ import annotations
 
@@ -27,16 +27,19 @@ TURNS_MAX = 3_000
 
 
 class LoneNode:
-    """engine: its disk. generation: see `CoreDependencies`. lost: the other nodes of its cluster. A node of a new cluster has
-    none. It reads the archive of the run, and ships nothing there.
+    """A standalone node, without faults or checkers, that tests a restore from the archive or a recovery from quorum loss.
+
+    engine: its disk.
+    generation: its boot generation (see `CoreDependencies`).
+    lost: the other nodes of its cluster. A node of a new cluster has none; it reads the run's archive but never writes to it.
     """
 
     def __init__(self, world: World, name: NodeId, engine: MemoryEngine, generation: int, lost: list[NodeId]) -> None:
         self.now_ms = 0.0
         self.rung = 0
-        """How many commands for alarms and asks whose time has come have run here, also while the log was replayed."""
+        """The number of alarm and ask-timeout commands that have run here, including those in log replay."""
         self.given_up: set[ShardId] = set()
-        """Recovered shards whose log was not kept for the archive, because this node kept too much. They may have a gap."""
+        """Recovered shards whose unarchived log was released at this node's retention limit. Their archive may have a gap."""
         self.engine = engine
         self._world = world
         source = world.streams.named(f"alone/{name}")
@@ -50,7 +53,8 @@ class LoneNode:
             peers=lost,
             loader=BundleLoader(world.settings),
             marker=self,
-            on_failure=lambda failure: None,  # documents may not know what came of items that others sent before a recovery
+            # documents may have lost the outcomes of messages that were sent before a recovery
+            on_failure=lambda failure: None,
             clock=lambda: self.now_ms,
             entropy=source.randbytes,
             random=source,
@@ -67,10 +71,10 @@ class LoneNode:
             wall_ms=lambda: wall_ms + int(self.now_ms),
             start_sync=lambda: self.driver.finish_sync(),
         )
-        """A turn ends after apply, as one with peers does: the replayed state is seen before links or alarms change it."""
+        """As with peers, a turn ends after apply, so the replayed state is observable before links or alarms change it."""
 
     def run_until(self, what: str, holds: Callable[[], bool]) -> None:
-        """Take turns until this is so. Raises Violation if it does not happen. what: a sentence for that."""
+        """Run turns until `holds` returns True. On a timeout, raises a Violation with the message `what`."""
         for _ in range(TURNS_MAX):
             self.turn()
             if holds():
@@ -85,7 +89,7 @@ class LoneNode:
             self.turn()
 
     def run_for(self, duration_ms: float) -> None:
-        """Let at least so much time pass."""
+        """Run for at least `duration_ms`."""
         self.run(math.ceil(duration_ms / TURN_MS))
 
     def call(self, operation: Operation) -> Reply:
@@ -105,14 +109,14 @@ class LoneNode:
             self._world.archiving.store_at_once(self.core.archiver, self.now_ms, takes=self._takes)
 
     def serves(self, shard: ShardId) -> bool:
-        """Whether a shard is served here, with everything in its log."""
+        """Whether this node leads a shard and has applied its whole log."""
         replica = self.core.replicas.get(shard)
         return replica is not None and replica.serves and replica.applied == replica.raft.last_index
 
     def has_shipped(self, shard: ShardId) -> bool:
-        """Whether the archive has everything of a shard that is served here.
+        """Whether this node leads a shard and has archived all of it.
 
-        Where log was given up, that takes a base behind the gap. Other shards must be restorable without a new base.
+        If log entries were dropped, that requires a base after the gap. Other shards must be restorable without a new base.
         """
         replica = self.core.replicas[shard]
         if not self.serves(shard) or replica.archive is None:
@@ -123,7 +127,7 @@ class LoneNode:
     # -- RunningMarker -----------------------------------------------------------------------------------------------
 
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """Count alarms. No checker looks at the other commands that run here."""
+        """Count alarms. No checker observes the other commands that run here."""
         self.rung += command.principal == TIME_PRINCIPAL
 
     def clear(self) -> None:

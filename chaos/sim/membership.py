@@ -1,8 +1,8 @@
-"""What a node does between its turns to belong to a cluster, on simulated time.
+"""Runs a node's membership tasks between its turns, on simulated time.
 
-It follows the registry and connects to the nodes in it, announces its address after a start, answers nodes that join, transfers
-leadership away while it is drained, and removes decommissioned nodes that hold nothing. All of this is the unchanged code of
-`cluster.node`. Only the connection between two nodes is simulated.
+The tasks follow the node registry and connect to its nodes, announce the node's address after a start, serve joining nodes,
+transfer leadership away while the node is drained, and remove decommissioned nodes that are empty. All of this is the unchanged
+code of `cluster.node`. Only the connections between nodes are simulated.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ if TYPE_CHECKING:
 
 CLUSTER = bytes(range(16))
 POLL_S = 0.02
-"""How often a caller checks whether the node that should answer is still there."""
+"""How often a caller checks whether the node that it called is still reachable."""
 ANSWER_TIMEOUT_S = 2.0
-"""After this time without an answer a joining node asks another member."""
+"""The timeout after which a joining node tries another member."""
 
 
 def config_of(name: NodeId, zone: str) -> NodeConfig:
@@ -65,10 +65,11 @@ def listed(name: NodeId) -> InitialNode:
 
 
 class SimulatedMembership:
-    """The membership of one life of a node.
+    """The real membership tasks of one simulated node process: registration, joins, draining and gossip.
 
-    known: the nodes of the cluster when the node last ran. keep: saves them for the next life. secrets: None in a plain
-    cluster.
+    known: the cluster's nodes when the node last ran.
+    keep: saves that list for the next process.
+    secrets: the cluster secrets; None in a plain cluster.
     """
 
     def __init__(
@@ -135,7 +136,7 @@ class SimulatedMembership:
         return "; ".join(blocker["why"] for blocker in row["blockers"])
 
     async def replace_secrets(self, distrusted: str = "") -> str:
-        """Ask this node to replace the secrets. distrusted: a node that was stolen. Returns why that is not possible."""
+        """Ask this node to rotate the secrets. distrusted: a node that was stolen. Returns the error, or an empty string."""
         context = SimpleNamespace(
             core=self.core, system_document=self.system_document, security=SimpleNamespace(secrets=self.secrets)
         )
@@ -205,7 +206,7 @@ async def introduce(
     store: bytes,
     secrets: SimulatedSecrets | None = None,
 ) -> JoinAnswer:
-    """Send a node's introduction to a member over the simulated network. secrets: those that it has.
+    """Send a node's join request to a member over the simulated network. secrets: the secrets that the node has.
 
     Raises like `cluster.node.membership.bootstrap.introduce_to`.
     """
@@ -233,11 +234,12 @@ async def introduce(
 async def join(
     node: SimulatedNode, zone: str, store: bytes, members: list[NodeId], secrets: SimulatedSecrets | None = None
 ) -> tuple[InitialNode, ...]:
-    """Ask one member after the other until the node belongs to the cluster, and prepare its data directory.
+    """Contact the members in turn until the node has joined, then initialize its data directory. Returns the cluster's nodes.
 
-    store: the identity of the directory. It stays the same when the node asks again. secrets: what an operator has given it in
-    `secrets_file`. Returns the nodes of the cluster. Raises the error with which a member refuses the node. The disk is
-    unchanged then.
+    If a member rejects the node, raises that error and leaves the disk unchanged.
+
+    store: the identity of the data directory, which stays the same across retries.
+    secrets: the secrets that an operator has provided in `secrets_file`.
     """
     source, config = node.world.streams.named(f"node/{node.name}/joins"), config_of(node.name, zone)
 

@@ -1,12 +1,13 @@
-"""Connections between simulated nodes, with the promises of `cluster.transport.peer` and no others.
+"""Simulated connections between nodes, with exactly the guarantees of `cluster.transport.peer`.
 
-Each direction between two nodes has one connection. Each lane keeps its order, each frame arrives at most once, and frames in
-flight are lost when the connection breaks. One lane may break while the others go on. A cut link holds frames back, as TCP
-does, until it is mended or the silence has lasted too long. If a host runs without its process, a dial is refused, which proves
-that the process is down. If the host is down or not reachable, the dial gets no answer, which proves nothing.
+Each direction between two nodes has one connection, which consists of several lanes (traffic classes). Each lane preserves
+order, each frame arrives at most once, and frames in flight are lost when the connection breaks. One lane may break while the
+others continue. A partitioned link buffers frames, as TCP does, until it is healed or the connection times out. Dialing a host
+whose process is down is refused, which proves that the process is down. Dialing an unreachable host gets no response, which
+proves nothing.
 
-Only `Unruly` links break these promises, and only for Raft, liveness and snapshots, which must tolerate that. Client operations
-and answers are never duplicated, because the session protocol relies on it.
+Only `Unruly` links violate these guarantees, and only for Raft, liveness and snapshot frames, which must tolerate that. Client
+operations and responses are never duplicated, because the session protocol relies on it.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ from cluster.core.lanes import Lane
 from cluster.ids import NodeId
 
 DIAL_MS = (5.0, 60.0)
-"""Time between two dials of a connection that is down."""
+"""The range of delays between two attempts to reconnect."""
 SILENCE_MS = 1_500.0
-"""After this time without an answer a connection breaks."""
+"""The time without a response after which a connection breaks."""
 LANES = len(Lane)
 
 
 class Clock(Protocol):
-    """The part of `World` that the network uses."""
+    """The simulated clock and event scheduler that the network needs. `World` implements it."""
 
     now_ms: float
 
@@ -37,12 +38,12 @@ class Clock(Protocol):
 
 
 class Endpoint(Protocol):
-    """The part of `SimulatedNode` that the network uses."""
+    """The interface through which the simulated network delivers frames and connection events to a node."""
 
     name: NodeId
     generation: int
     generations_met: dict[NodeId, int]
-    """The highest boot generation of each peer that this process has met."""
+    """The highest boot generation that this process has seen for each peer."""
 
     @property
     def up(self) -> bool: ...
@@ -64,17 +65,20 @@ class Endpoint(Protocol):
 
 @dataclass(slots=True)
 class Connection:
-    """The connection in one direction.
+    """The state of a simulated one-way connection between two nodes, including the faults that affect it.
 
-    life: increases with every connect and break, so that frames of an earlier connection are recognised.
+    life: incremented on every connect and break, to recognize frames from an earlier connection.
     broken: the lane that is down while the others work.
-    cuts: how many faults cut the link now. held: frames that a cut holds back. silence_timer: whether one runs for them.
-    congested: how many faults fill its lanes now.
-    wanted: whether the sender dials.
-    barred: whether the receiver refuses the sender, because that node was removed from the cluster.
-    refused: whether the sender already knows that nobody listens.
-    sent: the number of the last ordered frame. due: the numbers of ordered frames in flight, for each lane.
-    early: ordered frames that arrived before an earlier one, which a cut held back.
+    cuts: the number of active partitions on the link.
+    held: the frames that a partition holds back.
+    silence_timer: whether a timeout is running for those frames.
+    congested: the number of active congestion faults.
+    wanted: whether the sender tries to connect.
+    barred: whether the receiver has fenced the sender, which was removed from the cluster.
+    refused: whether the sender has already seen its connection attempt refused.
+    sent: the sequence number of the last ordered frame.
+    due: for each lane, the sequence numbers of the ordered frames in flight.
+    early: ordered frames that overtook one that a partition held back.
     """
 
     sender: NodeId
@@ -105,19 +109,19 @@ class Connection:
 
 
 class Network:
-    """All connections of a cluster.
+    """The simulated network between the nodes of a cluster, with latency, partitions and connection failures.
 
-    dials_on_request: whether a node dials only the peers that it was told to. Otherwise every node dials all others.
+    dials_on_request: whether a node dials only the peers passed to `connect`. Otherwise every node dials all others.
     """
 
     def __init__(self, clock: Clock, nodes: dict[NodeId, Endpoint], source_of: dict[Link, random.Random]) -> None:
         self._clock = clock
         self._nodes = nodes
         self.tell_barred: Callable[[NodeId, NodeId], None] = lambda node, by: None
-        """Called when a removed node dials one that refuses it."""
+        """Called when a removed node dials a node that has fenced it."""
         self.dials_on_request = False
         self.believes: Callable[[NodeId, NodeId], bool] = lambda node, other: True
-        """Whether a node believes another one to be what it says."""
+        """Whether a node accepts another node's credentials."""
         self.links = {
             (sender, receiver): Connection(sender, receiver, source, source.uniform(0.05, 1.5))
             for (sender, receiver), source in source_of.items()
@@ -141,7 +145,7 @@ class Network:
         return True
 
     def _transmit(self, link: Connection, lane: Lane, frame: bytes, number: int) -> None:
-        """number: of an ordered frame. 0: an unruly link may lose, repeat or delay the frame."""
+        """Schedule a frame's arrival. number: its sequence number, or 0 if an unruly link may drop, duplicate or reorder it."""
         source = link.source
         delay_ms = link.delay_ms * (0.7 + 0.6 * source.random())
         if link.slow_ms:
@@ -162,7 +166,7 @@ class Network:
         self._clock.after(at_ms - self._clock.now_ms, "frame", link, link.life, lane, frame, number)
 
     def arrive(self, link: Connection, life: int, lane: Lane, frame: bytes, number: int) -> None:
-        """A frame has reached the other end of its link."""
+        """Deliver a frame that has reached the end of its link."""
         receiver = self._nodes[link.receiver]
         if life != link.life or not receiver.up:
             return
@@ -182,8 +186,9 @@ class Network:
             self._clock.after(link.silence_ms, "silence", link, link.life)
 
     def silence(self, link: Connection, life: int) -> None:
-        """Held frames have waited for the whole silence: break the connection if the link is still cut, or the process is gone.
-        Its host may be back by now, without it.
+        """Handle a connection timeout: break the connection if the link is still partitioned or the receiving process is down.
+
+        The receiver's host may be up again without its process.
         """
         link.silence_timer = False
         if life == link.life and link.up and (link.cuts or not self._nodes[link.receiver].up):
@@ -207,7 +212,7 @@ class Network:
                 self._transmit(link, lane, frame, number)
 
     def break_off(self, link: Connection) -> None:
-        """Break a connection. The sender is told, and dials again."""
+        """Break a connection. The sender is notified, and reconnects."""
         if not link.up:
             return
         told = link.broken is not None
@@ -219,7 +224,7 @@ class Network:
             self._dial_later(link)
 
     def break_some(self, link: Connection) -> None:
-        """Break a connection, or only one of its lanes. The sender is told the same in both cases."""
+        """Break a connection, or only one of its lanes. The sender gets the same notification in both cases."""
         lane = link.source.choice((None, None, *Lane))
         if lane is None or not link.up or link.broken is not None:
             self.break_off(link)
@@ -241,7 +246,7 @@ class Network:
             self.break_off(link)
 
     def refuse(self, pair: Link) -> None:
-        """Break a connection because the receiver's host says that nobody listens."""
+        """Break a connection as if the receiver's host had refused it."""
         link = self.links[pair]
         self._down(link)
         self._nodes[link.sender].on_disconnected(link.receiver, True)
@@ -309,7 +314,7 @@ class Network:
             self.break_off(inward)
 
     def process_gone(self, node: NodeId, host_down: bool) -> None:
-        """The process of `node` has ended. Its own connections vanish. Those of others break at once, or after a silence."""
+        """Drop the connections of a process that has ended. Inbound ones are reset, or time out if the host is down."""
         for link in self.links.values():
             if link.sender == node:
                 self._down(link)
@@ -331,13 +336,13 @@ class Network:
                 self._dial_later(link)
 
     def reset(self, link: Connection, life: int) -> None:
-        """The receiver's host has answered with a reset."""
+        """Break a connection because the receiver's host has sent a reset."""
         if life == link.life:
             self.break_off(link)
 
 
 def _introduced(one: Endpoint, other: Endpoint) -> bool:
-    """The handshake. Each end refuses a process with a lower boot generation than it has met before."""
+    """Perform the handshake. Each end rejects a process whose boot generation is lower than one that it has seen."""
     if other.generations_met.get(one.name, 0) > one.generation or one.generations_met.get(other.name, 0) > other.generation:
         return False
     other.generations_met[one.name], one.generations_met[other.name] = one.generation, other.generation

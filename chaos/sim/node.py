@@ -1,7 +1,7 @@
-"""One simulated node: the real pump on a simulated disk and simulated clocks.
+"""One simulated node: the real node core on a simulated disk and simulated clocks.
 
-`cluster.simulate.driver` runs its turns in the order of a real node. A crash can happen between any two steps of a turn. Errors
-that end a real process end this one. If no injected fault explains such an end, it is a bug, and the run fails.
+`cluster.simulate.driver` runs its turns in the same order as a real node. A crash can occur between any two steps of a turn.
+Errors that would end a real process end this one too. If no injected fault explains the error, it is a bug, and the run fails.
 """
 
 from __future__ import annotations
@@ -51,28 +51,28 @@ if TYPE_CHECKING:
 
 LIMIT_REACHED = "BudgetExceeded: "
 SPACES_WITH_LIMITS = (random_documents.SPACE, space_settings.SPACE, balances.SPACE, overload.DEAR_SPACE)
-"""Some of their handlers are meant to reach a limit."""
+"""Spaces in which some handlers reach a limit on purpose."""
 WALL_EPOCH_MS = 1_750_000_000_000
 ENTRIES_BYTES = 2_000
-"""So much of the entries that its shards need a node without room takes in one turn."""
+"""The bytes of required log entries that a node with a full disk accepts per turn."""
 LOG_KEPT_MS = 400.0
-"""In seeds in which something is erased from the logs, too."""
+"""The log retention in seeds with erasures, so that erased data leaves the logs during the run."""
 UPLOADS_KEPT_MS = 3_000
 TIMER_MS_MIN = 0.001
 TURN_MS = 0.01, 0.6
-"""A turn begins so long after something arrived. Meanwhile more arrives, as it does while a real node works."""
+"""The range of delays between an input and the next turn. More inputs can arrive in between, as on a busy real node."""
 
 
 class Killed(Exception):
-    """The process died here."""
+    """The exception that aborts a turn at the point where an injected crash occurs."""
 
 
 class SimulatedNode:
-    """A node. Its disk and clocks last; its process may end and start again.
+    """A simulated machine that runs the real node core. Its disk and clocks persist while its process crashes and restarts.
 
-    lives: increases whenever a process starts or is killed, so that events for an earlier process are recognised.
-    lost: why the node can never run again. Empty while it can.
-    armed: a crash that happens at a point inside a turn.
+    lives: the process incarnation, incremented on every start and kill so that events for an earlier process are ignored.
+    lost: why the node can never run again; empty if it can.
+    armed: a pending crash at a point inside a turn.
     """
 
     def __init__(self, world: World, name: NodeId, place: int, loader: BundleLoader, source: random.Random) -> None:
@@ -100,13 +100,13 @@ class SimulatedNode:
         self.storage_full = ""
         self.no_room = ""
         self.files_short = False
-        """Whether it takes no new connections (`chaos.sim.connection_flood`)."""
+        """Whether the node rejects new connections because it is short of file descriptors (`chaos.sim.connection_flood`)."""
         self.spares_reserve = place % 2 == 1
-        """Whether its reserve is half used up when it has no room."""
+        """Whether the node acts as if half of its disk reserve were used up when its disk is full."""
         self.wall_jump_ms = limits.skew_ms[place % limits.nodes]
         self.core: NodeCore
         self.freezing = 0
-        """How often a process has been stopped, in all lives."""
+        """The number of times that any process of this node has been paused."""
         self.up = False
         self.deaths: list[str] = []
         self._own_rate = self._rate = limits.drift[place % limits.nodes]
@@ -117,7 +117,7 @@ class SimulatedNode:
         self._freezes = 0
         self._stopped_ms: float | None = None
         self._long_step_ms: float | None = None
-        """When the long step began that this node is in."""
+        """When the current long step began, if the node is in one."""
         self._deferred: list[tuple[int, Callable[[], None]]] = []
         self._scheduled = False
         self._timer = 0
@@ -125,7 +125,7 @@ class SimulatedNode:
         self._driver: CoreDriver
         self._applying_ms = 0.0
         self._working_ms = 0.0
-        """How long the handlers of this turn take, where they take time."""
+        """The simulated execution time of this turn's handlers, in workloads that model it."""
         self.entry_cost_ms = limits.entry_cost_ms
         self._entropy = world.streams.named(f"node/{name}/entropy")
 
@@ -133,7 +133,7 @@ class SimulatedNode:
 
     @property
     def clock_ms(self) -> float:
-        """The monotonic clock. After `stop` it shows the time of the stop until the next turn has applied its entries."""
+        """The monotonic clock. After `stop`, it stays at the time of the pause until the next turn has applied its entries."""
         return self._base_ms + self.world.now_ms * self._rate if self._stopped_ms is None else self._stopped_ms
 
     @property
@@ -148,13 +148,13 @@ class SimulatedNode:
         self._rate = slewed
 
     def _core_clock(self) -> float:
-        """The clock that the pump reads during a turn. Each reading moves it, as the work since the last reading would."""
+        """The clock that the node core reads during a turn. Each reading advances it, to model the work since the last one."""
         if not self.up:
             return self.clock_ms
         self._applying_ms += self.entry_cost_ms
         return self._base_ms + self.world.now_ms * self._rate + self._applying_ms
 
-    # -- life --------------------------------------------------------------------------------------------------------
+    # -- process lifecycle -------------------------------------------------------------------------------------------
 
     @property
     def answers(self) -> bool:
@@ -205,7 +205,7 @@ class SimulatedNode:
         self.wake()
 
     def dependencies(self) -> CoreDependencies:
-        """What the next process of this node gets."""
+        """The dependencies and settings for the node's next process."""
         limits = self.world.scenario.limits
         election, archive = limits.election_timeout_ms, self.world.scenario.archive
         grace_ms = Streams(self.world.scenario.seed).named("lobby/grace").choice((150, 800, GRACE_MS))  # equal at every boot
@@ -286,19 +286,19 @@ class SimulatedNode:
         self.armed, self._passes_left = crash, crash.passes
 
     def freeze(self) -> None:
-        """Stop the process without ending it. Freezes count: each needs its own `thaw`."""
+        """Pause the process. Pauses nest: each needs its own `thaw`."""
         self._freezes += 1
         if self._freezes == 1:
             self.freezing += 1
             self.world.hanging.froze(self)
 
     def stop(self) -> None:
-        """Freeze just after the clock was read: when the process goes on, its next turn still uses that time."""
+        """Pause the process just after it has read its clock, so that its next turn uses the stale time."""
         self._stopped_ms = self.clock_ms
         self.freeze()
 
     def thaw(self, life: int) -> None:
-        """End one freeze of this life. Inputs that arrived meanwhile are handled in order."""
+        """End one pause of process incarnation `life`. Inputs that arrived during the pause are handled in order."""
         if life != self.lives or self._freezes == 0:
             return
         self._freezes -= 1
@@ -310,8 +310,7 @@ class SimulatedNode:
             self.wake()
 
     def begin_long_step(self) -> None:
-        """Handle nothing until `end_long_step`, and repeat the last round of heartbeats, as `cluster.node.stall_heartbeats`
-        does."""
+        """Block the node until `end_long_step`, but repeat its last heartbeats, as `cluster.node.stall_heartbeats` does."""
         self._long_step_ms = self.clock_ms
         self.freeze()
         self._repeat_heartbeats(self.lives, self._long_step_ms)
@@ -355,7 +354,7 @@ class SimulatedNode:
         if isinstance(error, IdentityFenced | NodeRemoved):
             return self.wiped or self.name in self.world.story.leaving
         if isinstance(error, StorageDamaged | LogLost):
-            # Damaged code, files and history must end no process.
+            # Corrupt code, files and history must never end a process.
             vital = any(family not in (Family.BUNDLES, Family.HISTORY) for family, _ in self.disk.rotten)
             return vital or bool(self.disk.torn) or self.wiped
         if isinstance(error, SyncFailed):
@@ -400,7 +399,7 @@ class SimulatedNode:
     # -- inputs ------------------------------------------------------------------------------------------------------
 
     def on_frame(self, sender: NodeId, lane: Lane, frame: bytes) -> None:
-        """Give the pump a frame. As on a real node, a turn follows only if the pump says so."""
+        """Pass a frame to the node core. As on a real node, a turn follows only if the core requests one."""
         if self.up and not self._freezes:
             handled = self._run_guarded(partial(self.core.on_frame, sender, lane, frame, self.clock_ms))
             if handled and self.core.calls_for_turn:
@@ -417,7 +416,7 @@ class SimulatedNode:
         self._arrive(lambda: self.core.on_disconnected(node, refused, self.clock_ms))
 
     def on_analysed(self, code_hash: bytes, bundle: bytes) -> None:
-        """The analysis of some code has ended. The thread does not wait for a frozen loop."""
+        """Deliver the result of a code analysis. The analysis thread keeps running while the event loop is blocked."""
 
         def take() -> None:
             self.code.analysed(code_hash, bundle)
@@ -426,7 +425,7 @@ class SimulatedNode:
         self._arrive(take)
 
     def ask(self, action: Callable[[NodeCore, float], None]) -> None:
-        """Call something inside the process, with the pump and the time. `action` handles the errors that it expects."""
+        """Run `action` inside the process, with the node core and the time. It must handle the errors that it expects."""
         self._arrive(lambda: action(self.core, self.clock_ms))
 
     @property
@@ -444,7 +443,7 @@ class SimulatedNode:
         return number
 
     def submit(self, stream: int, operations: list[Operation], grants: list[tuple[int, int]]) -> None:
-        """Pass on what a gateway reads from one frame of a client."""
+        """Submit the operations and credit grants of one client frame."""
         self.world.own_writes.submitted(self, stream, operations)
         self.world.full_disks.submitted(self, stream, operations)
 
@@ -455,14 +454,14 @@ class SimulatedNode:
         self._arrive(take)
 
     def submit_to(self, stream: int, shard: ShardId, operation: Operation) -> None:
-        """Pass on what a gateway asks the leader of a shard."""
+        """Submit an operation to the leader of a shard."""
         self._arrive(lambda: self.core.streams.submit_to(stream, shard, operation, self.clock_ms))
 
     def close_stream(self, stream: int) -> None:
         self._arrive(lambda: self._driver.close_stream(stream))
 
     def _arrive(self, action: Callable[[], None]) -> None:
-        """Handle an input now, or after a freeze. An input for a dead process is lost."""
+        """Handle an input now, or after a pause. An input for a dead process is lost."""
         if not self.up:
             return
         if self._freezes:
@@ -471,7 +470,7 @@ class SimulatedNode:
             self._take(action)
 
     def run(self, action: Callable[[], None]) -> None:
-        """Run what a process does between its turns, such as coroutines."""
+        """Run an action, such as a coroutine step, in the process between turns."""
         if self._freezes:
             self._deferred.append((self.lives, action))
         elif self.up:
@@ -505,7 +504,7 @@ class SimulatedNode:
 
     @property
     def waits(self) -> bool:
-        """Whether the next turn comes only with an input, or at a later time."""
+        """Whether the node is idle until an input or a future timer."""
         return not self._scheduled and self._timer_due_ms > self.world.now_ms + TIMER_MS_MIN
 
     def wake(self) -> None:
@@ -548,7 +547,7 @@ class SimulatedNode:
         self._schedule()
 
     def _passed(self, point: Point) -> None:
-        """Called between two steps of a turn: the checkers look at the node, and an armed crash ends the process."""
+        """Run the checkers between two steps of a turn, and trigger an armed crash."""
         if point is APPLYING:
             self.world.stepped(self)
             self._applying_ms = 0.0
@@ -574,13 +573,13 @@ class SimulatedNode:
         self._driver.finish_sync()
 
     def on_synced(self, life: int) -> None:
-        """A sync that took time has returned."""
+        """Complete an asynchronous disk sync."""
         if life != self.lives or not self.up:
             return
         if self._freezes:
             sync = self._driver.syncing
             if sync is not None and not self.sync_fails:
-                self.disk.sync_through(sync.batches)  # the disk does not wait for a frozen process
+                self.disk.sync_through(sync.batches)  # the sync completes even though the process is paused
             self._deferred.append((life, self._finish_sync))
             return
         if self._run_guarded(self._finish_sync):
@@ -588,7 +587,7 @@ class SimulatedNode:
             self.wake()
 
     def _schedule(self) -> None:
-        """Schedule the next turn: at once while there is work, otherwise for the pump's deadline."""
+        """Schedule the next turn: immediately if there is work, otherwise at the node core's deadline."""
         if self._driver.busy:
             self.wake()
             return

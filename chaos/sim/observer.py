@@ -1,4 +1,4 @@
-"""The events of a run. Checkers and actors override the methods for those that they need, and the world calls only these."""
+"""The events of a simulated run. Checkers and actors override the hooks that they need, and the world calls only those."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 
 class Observer:
-    """A part of one run. By default every method does nothing.
+    """The base class for components that receive the events of a simulated run. Every hook does nothing by default.
 
-    needed: whether the scenario has what this part is about. Otherwise it hears of no event.
+    needed: whether the component applies to the scenario. If not, it receives no events.
     """
 
     def __init__(self, world: World) -> None:
@@ -27,58 +27,58 @@ class Observer:
         self.needed = True
 
     def begin(self) -> None:
-        """The safety phase begins."""
+        """Called when the safety phase begins."""
 
     # -- nodes -------------------------------------------------------------------------------------------------------
 
     def booted(self, node: SimulatedNode) -> None:
-        """A process has started."""
+        """Called when a node's process has started."""
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
-        """A batch will be written next."""
+        """Called before a batch is written to a node's disk."""
 
     def entry_committed(self, commands: list[LogCommand]) -> None:
-        """An entry is committed. Called once for each entry."""
+        """Called once for each committed entry."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """A replica runs a command next."""
+        """Called before a replica runs a command."""
 
     def applied(self, node: SimulatedNode) -> None:
-        """A node has applied committed entries. The results have not left it yet."""
+        """Called after a node has applied committed entries, before it sends the results."""
 
     def turned(self, node: SimulatedNode) -> None:
-        """A node has taken a turn."""
+        """Called after each turn of a node."""
 
     # -- clients -----------------------------------------------------------------------------------------------------
 
     def asked(self, call: Call) -> None:
-        """A client begins a call."""
+        """Called when a client begins a call."""
 
     def answered(self, call: Call) -> None:
-        """A client has got the answer to a call. `history` does not know its position yet."""
+        """Called when a client receives a response, before `history` records its position."""
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:
-        """A viewer has got a delta."""
+        """Called when a viewer receives a delta."""
 
     def ended(self, client: str, watch: int, failure: Failure) -> None:
-        """A viewer has been told that its watch has ended."""
+        """Called when a viewer learns that its watch has ended."""
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def unfinished(self) -> list[str]:
-        """What this has begun, and the run must wait for."""
+        """Describe the work that this component has started and that the run must wait for."""
         return []
 
     def behind(self) -> list[str]:
-        """What has yet to catch up with the documents. Asked only when nothing is unfinished, and replicas are equal."""
+        """Describe what still lags behind the documents. Called only when nothing is unfinished and the replicas are equal."""
         return []
 
     def finished(self) -> None:
-        """The run is over and the cluster has converged."""
+        """Called at the end of the run, after the cluster has converged."""
 
 
 def by_event(observers: Sequence[Observer]) -> dict[Callable[..., object], list[Observer]]:
-    """For each method of `Observer`: those that are needed and override it, in their order."""
+    """For each `Observer` hook: the needed observers that override it, in their original order."""
     needed = [each for each in observers if each.needed]
     events = {name: event for name, event in vars(Observer).items() if callable(event)}
     return {event: [each for each in needed if getattr(type(each), name) is not event] for name, event in events.items()}

@@ -1,7 +1,7 @@
-"""Code that the timeline of its space has forgotten, for the story in which all machines are replaced.
+"""Creates code that is still in use but no longer in its space's deployment timeline, for the scenario that replaces all nodes.
 
-Four versions are deployed, and a timeline keeps two. One document is never used after the first, so its record names that. The
-other one gets each version, so only its history names the second.
+Four versions are deployed, and a timeline keeps two. One document is idle after the first version, so its checkpoint references
+that one. The other document gets every version, so only its history references the second.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _WHO = str(Principal("operator", "moot"))
 
 @cache
 def _version(number: int) -> str:
-    """The same class with another comment. Its format is one that every cluster of the simulator has."""
+    """The same class with a different comment, in a bundle format that every simulated cluster supports."""
     bundle = decode(as_of_0_2(BUNDLE))
     files = tuple((path, b"%b# %d\n" % (content, number)) for path, content in bundle.files)
     return base64.b64encode(replace(bundle, files=files).encode()).decode()
@@ -54,7 +54,7 @@ async def outdate_code(world: World) -> None:
 
 
 async def _send(world: World, kind: Kind, space: str, key: str, channel: str = "", payload: bytes = b"{}") -> None:
-    """Wait for the answer to an operation. A leader that is cut off may refuse it: then less code is outdated."""
+    """Send an operation and wait for its response. A partitioned leader may reject it, which only leaves less outdated code."""
     source = world.streams.named("old code")
     replies: list[Reply] = []
     UnaryCall(

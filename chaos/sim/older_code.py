@@ -1,7 +1,7 @@
-"""A cluster of release 0.2 that was upgraded, and gets its first code of the newest format while clients use it.
+"""Simulates a cluster that was upgraded from release 0.2 and gets its first bundle in the newest format under load.
 
-With that deployment leaders begin to write the newest semantics of the log, in each shard at another moment. From then on a
-document remembers more sessions.
+After that deployment, leaders start to write the newest log semantics, at a different time in each shard. Documents then retain
+more sessions.
 """
 
 from __future__ import annotations
@@ -25,14 +25,17 @@ SPACE = "newest"
 
 @cache
 def as_of_0_2(bundle: bytes) -> bytes:
-    """The same code as release 0.2 deployed it, which knew the package by its other name only."""
+    """The bundle as release 0.2 would have deployed it, when the package could only be imported as `cluster`."""
     new = decode(bundle)
     files = tuple((path, content.replace(b"from moot", b"from cluster")) for path, content in new.files)
     return Bundle(new.entry, files, FORMAT).encode()
 
 
 class OlderCode(Observer):
-    """Does this in one run, if its scenario says so. newest: the code that comes in the end."""
+    """A simulated operator that deploys the first bundle in the newest format to a cluster that runs code from release 0.2.
+
+    newest: the bundle to deploy, if the scenario enables it.
+    """
 
     def __init__(self, world: World, newest: bytes) -> None:
         super().__init__(world)

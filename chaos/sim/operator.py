@@ -1,7 +1,7 @@
-"""An operator who moves replicas and transfers leadership while faults happen, with the steps of `moot shard move`.
+"""An operator that moves replicas and transfers leadership during faults, using the steps of `moot shard move`.
 
-The scenario says when, and gives numbers. The nodes are chosen from these numbers when the task begins, because the cluster has
-changed by then.
+The scenario specifies times and indexes. The indexes are resolved to nodes only when a task begins, because the cluster may
+have changed by then.
 """
 
 from __future__ import annotations
@@ -21,17 +21,18 @@ if TYPE_CHECKING:
 STEP_MS = 40.0
 """Time between two steps of a move."""
 BLUNT = 0.5
-"""Share of seeds in which a leader that is to leave loses its vote while it leads, without a transfer first."""
+"""Share of seeds in which a move demotes the current leader without transferring leadership first."""
 PATIENCE_MS = 4_000.0
-"""For so long the operator waits for a leader that can transfer its leadership."""
+"""How long the operator waits for a leader that can transfer its leadership."""
 
 
 @dataclass(frozen=True, slots=True)
 class Errand:
-    """A task for the operator.
+    """A scheduled task for the simulated operator: a replica move or a leadership transfer.
 
-    leaving, joining: choose the nodes: the index among the shard's members, and among all other nodes, modulo their number.
-    handover: transfer leadership to the member `joining` instead of moving a replica.
+    leaving: the index of the source node among the shard's members, modulo their number.
+    joining: the index of the target node among all other nodes, modulo their number.
+    handover: whether to transfer leadership to the member with index `joining` instead of moving a replica.
     """
 
     at_ms: float
@@ -47,6 +48,8 @@ class Errand:
 
 @dataclass(slots=True)
 class _Move:
+    """A replica move in progress, with its latest status (`why`)."""
+
     shard: ShardId
     leaving: NodeId
     joining: NodeId
@@ -54,7 +57,7 @@ class _Move:
 
 
 class Operator:
-    """Carries out errands. Moves of the same shard run one after the other."""
+    """A simulated operator that moves replicas and transfers leadership. Moves of the same shard run sequentially."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -63,7 +66,7 @@ class Operator:
         self._blunt = world.streams.named("operator/blunt").random() < BLUNT
 
     def begin(self, errand: Errand) -> None:
-        """Begin an errand."""
+        """Start a task, or queue it behind the shard's current move."""
         if errand.handover:
             self._hand_over(errand, self._world.now_ms + PATIENCE_MS)
         elif errand.shard in self._moves:
@@ -115,7 +118,7 @@ class Operator:
             move.why = f"{refusal.reason}: {refusal.message}"
             if isinstance(refusal, InvalidRequest):
                 self._world.note("moves", f"shard {move.shard}", f"overtaken: {refusal.message}")
-                self._end(move)  # the cluster has replaced a lost replica by one at `joining` meanwhile
+                self._end(move)  # the cluster has already replaced a lost replica with one on `joining`
             return
         if step.why != move.why:
             self._world.note("moves", f"shard {move.shard}", f"{step.action.value}: {step.why}")
@@ -156,7 +159,7 @@ class Operator:
             self._world.note("hands", f"shard {shard}", f"over to {successor}")
 
     def give_up(self) -> None:
-        """Begin no more errands."""
+        """Discard the queued tasks."""
         self._waiting.clear()
 
     def unfinished(self) -> list[str]:
@@ -169,10 +172,10 @@ class Operator:
 
 
 def _push(move: _Move, core: NodeCore, now_ms: float, whole: int) -> Step:
-    """Take one step of a move. A leader that is to leave loses its vote without a transfer first. Raises like `move_step`.
+    """Take one step of a move, demoting a departing leader without a transfer. Raises like `move_step`.
 
-    whole: the number of voters of a complete shard. While a lost voter is being replaced, the learner at `joining` may be its
-    replacement, which this move must not use. Then the product decides what to do.
+    whole: the number of voters in a fully replicated shard. While a lost voter is being replaced, the learner on `joining` may
+    be its replacement, which this move must not use, so the regular `move_step` decides.
     """
     status = core.changes.status(move.shard)
     old, new = (status.on(move.leaving), status.on(move.joining)) if status is not None else (None, None)

@@ -1,10 +1,11 @@
-"""An operator who repairs documents and forks one while faults happen. Each change is acknowledged before the next is sent.
+"""An operator that repairs and forks documents during faults. Each change is acknowledged before the next is sent.
 
-No client writes to these documents, so every answer is known beforehand. The next message finds what a repair wrote, each
-position follows the last one, and nothing runs twice however often it is sent. An order that does not fit the document is
-refused and changes nothing. A document with an alarm is forked as well, and those that have sent something: in the fork the
-alarm must not ring, nothing is sent again, and no flow goes on. The checkers for all documents compare replicas, records and
-what viewers see.
+No client writes to these documents, so every response is predictable. The next message sees the result of a repair, positions
+are consecutive, and no request runs twice however often it is retried. A request whose precondition fails is rejected and
+changes nothing.
+
+The operator also forks a document with a pending alarm, and documents with messages in flight. In a fork, the alarm must not
+fire, no message is resent, and no flow continues. The general checkers compare replicas, checkpoints and views.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ SPACE, KEY, FORK = "counter", "mended", "forked"
 CLOCK, WOUND, SILENT = "clock", "wound", "silent"
 COPIED = "copied"
 COPIES = {"purse": "p0", "errand": "f0"}
-"""By space: a document that is forked while something that it sent is on its way."""
+"""By space: the document to fork while one of its messages is in flight."""
 RINGS_MS = (100, 1_500)
 AMISS = 0.3
-"""Share of repairs before which a wrong one is sent."""
+"""Share of repairs that are preceded by one with a stale position."""
 STEPS = 14
 FORKED_AT = 9
 PAUSE_MS = (5.0, 250.0)
@@ -40,7 +41,7 @@ _WHO = str(Principal("mender", "sim"))
 
 
 class OperatorEdits(Observer):
-    """Changes documents by hand, if the scenario says so. There are STEPS changes, one after the other."""
+    """A simulated operator that repairs and forks documents in `STEPS` sequential changes, if the scenario enables it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -141,17 +142,17 @@ class OperatorEdits(Observer):
         )
 
     def _copy(self, reply: Reply) -> None:
-        """Fork it before its alarm rings, if a replica has applied the alarm by now."""
+        """Fork the document before its alarm fires, if a replica has already applied the command that set it."""
         self._fork_if(CLOCK, WOUND, lambda live: live.index == 2, SILENT)
 
     def _copy_sender(self, space: str) -> None:
-        """Fork a document while something of it is on its way."""
+        """Fork a document while one of its messages is in flight."""
         found = self._fork_if(space, COPIES[space], lambda live: live.sends, COPIED)
         if not found and self.world.now_ms < self.world.safety_ms(SAFETY_MS):
             self.world.after(AGAIN_MS, "call", self._copy_sender, space)
 
     def _fork_if(self, space: str, key: str, fits: Callable[[LiveDocument], bool], fork: str) -> bool:
-        """Fork a document if a replica has it as wanted. Returns whether one has."""
+        """Fork a document if some replica's copy satisfies `fits`. Returns whether one did."""
         for node in self.world.running():
             replica = node.core.replicas.get(node.core.router.shard_of(space, key))
             live = replica.cache.peek(space, key) if replica is not None else None

@@ -1,4 +1,4 @@
-"""Orders of the simulator's operators. Nobody else writes to their documents, so every answer is known beforehand."""
+"""Requests of the simulated operators. No other client writes to their documents, so every response is predictable."""
 
 from __future__ import annotations
 
@@ -17,12 +17,16 @@ if TYPE_CHECKING:
 
 AGAIN_MS = 20.0
 LATE: Final = frozenset(("UNKNOWN_DOCUMENT", "UNKNOWN_SPACE"))
-"""Reasons from a leader that is cut off and does not know the document yet. Nothing was logged, so the order is repeated."""
+"""Errors from a partitioned leader that does not know the document yet. Nothing was logged, so the request is retried."""
 
 
 class Orders:
-    """who: the operator. checker: in whose name wrong answers are reported. open: how many are not answered. at: the last known
-    position of each document, by its key.
+    """A client for simulated operators that retries each request and checks its response against the expected one.
+
+    who: the operator's principal.
+    checker: the checker name under which unexpected responses are reported.
+    open: the number of pending requests.
+    at: the last known position of each document, by key.
     """
 
     def __init__(self, world: World, source: random.Random, who: str, checker: str) -> None:
@@ -46,10 +50,11 @@ class Orders:
         refusal: str = "",
         space: str = "counter",
     ) -> None:
-        """Send an operation until it is answered, and check the answer. Then call `then`.
+        """Retry an operation until it gets a response, check the response, and call `then`.
 
-        place: the expected position. answer: the expected payload. refusal: the expected reason of a refusal, which changes
-        nothing.
+        place: the expected position.
+        answer: the expected payload.
+        refusal: the expected error reason, if the operation must fail without any effect.
         """
         self.open += 1
         body, identity = msgspec.json.encode(payload), self._source.randbytes(16)

@@ -1,11 +1,11 @@
-"""A crowd asks a leader for three times what it can do. In some seeds this happens when the cluster has converged.
+"""A phase that offers a leader three times its capacity. Some seeds run it after convergence.
 
-Only handlers of its class take time: a node handles nothing else for so long, as in a long step. Its answers leave before that,
-so a command does not wait for its own entry here. Most of the crowd send a message now and then; one of them alone sends as
-much as the leader can do. Somebody else sends cheap messages meanwhile.
+Only the handlers of this workload take simulated time, during which the node is blocked as in a long step. Its responses are
+sent before it blocks, so a command does not wait for its own entry here. Most users send occasional messages, one greedy user
+alone sends the leader's full capacity, and one light user sends cheap messages.
 
-The leader must work all the time, keep nobody waiting for long, and run nothing that it has refused. After a pause a cheap
-crowd comes, and must not be refused.
+The leader must stay busy, bound every request's latency, and never run a command that it has rejected. After a pause, many
+users send cheap messages, none of which may be rejected.
 """
 
 from __future__ import annotations
@@ -27,34 +27,34 @@ if TYPE_CHECKING:
     from cluster.shard.model.entries import LogCommand
 
 OVERLOADED: Final = 0.1
-"""Share of seeds in which this happens."""
+"""Share of seeds with this phase."""
 SPACE: Final = "work"
 DEAR_SPACE: Final = "dear"
-"""The same code, for `chaos.sim.greed`. In one space, new users would be taken to cost as much as the greedy one."""
+"""A second space with the same code, for `chaos.sim.greed`. In a shared space, new users would inherit its cost estimates."""
 KEY: Final = "all"
 STEPS: Final = 1_000
 WORK_MS: Final = 25.0
-"""How long a message with so many steps takes."""
+"""The execution time of a message that costs `STEPS` steps."""
 CHEAP_MS: Final = 0.05
 CROWD: Final = 20
 LASTS_MS: Final = 4_000.0
 EVERY_MS: Final = 100.0
-"""The one who sends cheap messages sends one in so long."""
+"""The interval between the light user's messages."""
 SMALL_WAITS_MS: Final = 400.0
-"""At most so long: for a few slices of work, at the nodes on its way."""
+"""The light user's maximum latency: a few time slices of work at each node on the path."""
 LEARNS_MS: Final = 1_000.0
-"""The leader does not know at once what these commands cost."""
+"""The time that the leader needs to learn the cost of these commands."""
 ALL_WAIT_MS: Final = 4_500.0
-"""Twice the time for which commands may wait, and some for the ways."""
+"""The maximum latency for all users: twice the allowed queueing time, plus network delays."""
 WORKS: Final = 0.6
-"""The share of the time in which the leader works for the crowd. The rest are ways, and other nodes that work."""
+"""The minimum utilization of the leader. The rest of the time goes to network delays and work on other nodes."""
 PAUSE_MS: Final = 3_000.0
 AFTERWARDS: Final = 300
-"""Users of the cheap crowd."""
+"""The number of users that send cheap messages after the pause."""
 
 
 class Overload:
-    """The crowds of one run."""
+    """A load generator that overloads a leader and checks its admission control, fairness and latency."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -62,19 +62,22 @@ class Overload:
         self._streams: dict[str, Stream] = {}
         self._sent_ms: dict[int, float] = {}
         self._asked: dict[int, tuple[str, int]] = {}
-        """Who sends each message, and the steps that it takes."""
+        """The sender and the cost in steps of each message."""
         self._waited_ms: dict[int, float] = {}
         self._refused: set[int] = set()
         self._ran: set[int] = set()
         self._small: set[int] = set()
         self._goes_on = False
         self._moved = False
-        """Whether the balancer has moved the leader meanwhile. The new one gets everything at once, and knows nobody yet."""
+        """Whether leadership was rebalanced during the phase.
+
+        A new leader gets the whole backlog without any cost estimates.
+        """
 
     def costs_ms(self, command: LogCommand) -> float:
-        """A replica runs a command next. Returns how long that takes.
+        """The simulated execution time of a command that a replica is about to run.
 
-        While the crowd is here, only its commands take time. A greedy client may still repeat writes that it has given up.
+        During this phase only its own commands take time, because a greedy client may still retry writes that have timed out.
         """
         if command.kind != Kind.SEND or command.space != (SPACE if self._goes_on else DEAR_SPACE):
             return 0.0
@@ -84,7 +87,7 @@ class Overload:
         return CHEAP_MS + WORK_MS * asked["steps"] / STEPS
 
     def come(self) -> None:
-        """Let the crowds come, one after the other. Raises Violation."""
+        """Run the phase: first the overload, then the burst of cheap messages. Raises Violation."""
         world = self._world
         self._create()
         nodes = list(world.running())
@@ -124,7 +127,7 @@ class Overload:
             node.entry_cost_ms = world.scenario.limits.entry_cost_ms
 
     def _check_shares(self, worked: float, learnt_ms: float) -> None:
-        """worked: the share of the time in which the leader did. learnt_ms: from when on it knows what each sender costs."""
+        """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""
         if worked < WORKS:
             raise Violation("overload", f"a leader with too much to do works for {100 * worked:.0f} % of the time")
         if self._refused & self._small:
@@ -143,7 +146,7 @@ class Overload:
             raise Violation("overload", f"{SPACE}/{KEY} is not created: {replies}")
 
     def _later(self, at_ms: float, who: str, steps: int) -> int:
-        """Send a message at this time. Returns its number."""
+        """Schedule a message for `at_ms`. Returns its number."""
         number = len(self._sent_ms) + 1
         self._sent_ms[number], self._asked[number] = at_ms, (who, steps)
         self._world.after(at_ms - self._world.now_ms, "call", self._send, number, who, steps)
@@ -177,7 +180,7 @@ class Overload:
                 self._refused.add(reply.id)
 
     def _answered(self) -> None:
-        """Wait for all answers."""
+        """Wait for all responses."""
         world = self._world
         if not world.run_until(world.now_ms + 4 * ALL_WAIT_MS, lambda: len(self._waited_ms) == len(self._sent_ms), 10.0):
             raise Violation("overload", f"{len(self._sent_ms) - len(self._waited_ms)} commands are not answered")

@@ -1,7 +1,8 @@
-"""An operator pays for a space while faults happen. When the cluster has converged, the balance is used up.
+"""An operator that prepays a space during faults, and exhausts its balance after the cluster has converged.
 
-Then the space must take no more writes than it has paid for, but for what nodes may owe. It must go on reading, and writing as
-soon as more is paid. An alarm that became due meanwhile must ring then, although nobody writes to its document.
+The space must accept no more writes than it has paid for, apart from the nodes' permitted overdraft. It must keep serving
+reads, and accept writes again after the next payment. An alarm that became due in between must then fire, even without a write
+to its document.
 """
 
 from __future__ import annotations
@@ -28,15 +29,15 @@ PAID_FOR: Final = (0, 5, 30)
 """How many messages a payment is for."""
 ANSWERED_MS: Final = 20_000.0
 NOTICED_MS: Final = 2_000.0
-"""After a payment, all nodes know of it within this time."""
+"""The time within which all nodes learn of a payment."""
 DUE_MS: Final = 600.0
-"""So long after an order, the alarm of a till is due, unless the time of documents is slow."""
+"""The delay between an `order` message and the alarm that it sets, unless document time is slowed."""
 LOOK_MS: Final = 500.0
 KEY: Final = "t0"
 
 
 class Payments(Observer):
-    """Pays in runs that have tills."""
+    """A simulated operator that prepays a space and checks that its balance is enforced, in runs with `till` documents."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -46,7 +47,7 @@ class Payments(Observer):
         self._begun = 0
 
     def booted(self, node: SimulatedNode) -> None:
-        """A process has started. Its leases are small, so that they end often."""
+        """Give a new process small leases on the balance, so that it renews them often."""
         node.core.usage.lease_steps = LEASE_STEPS
 
     def begin(self) -> None:
@@ -56,7 +57,7 @@ class Payments(Observer):
             self.world.after(self._source.uniform(0.0, SAFETY_MS), "call", self._pay, messages, self._answers.append)
 
     def unfinished(self) -> list[str]:
-        """A payment that arrives while the balance is used up would look like messages that nobody has paid for."""
+        """Payments in flight. One that arrived while the balance is being exhausted would make paid messages look unpaid."""
         return ["a payment is on its way"] if len(self._answers) < self._begun else []
 
     def _pay(self, messages: int, paid: object) -> None:
@@ -64,10 +65,13 @@ class Payments(Observer):
         self.world.operate("fund", Kind.SEND, request, paid)  # type: ignore[arg-type]
 
     def use_up(self) -> None:
-        """Set an alarm, write until that is refused, read, pay, wait for the alarm, and write again. Raises Violation."""
+        """Set an alarm, write until the balance is exhausted, read, pay, wait for the alarm, and write again.
+
+        Raises Violation.
+        """
         world = self.world
         self._paid(10)
-        while self._ask(Kind.CREATE, "").failure is not None:  # it was never there if everything failed when it was created
+        while self._ask(Kind.CREATE, "").failure is not None:  # the workload may have failed to create it
             self._paid(10)
         while self._ask(Kind.SEND, "order").failure is not None:
             self._paid(10)
@@ -86,7 +90,7 @@ class Payments(Observer):
             world.marks["alarms_unpaid"] += 1
         self._paid(10_000)
         ends_ms = world.now_ms + ANSWERED_MS
-        while self._has_alarm():  # before the next message, which would remind the leader of it
+        while self._has_alarm():  # before the next message, which would make the leader notice the alarm anyway
             if world.now_ms > ends_ms:
                 raise Violation("balances", f"{SPACE} was paid for, and the alarm of {KEY} does not ring")
             world.run_until(world.now_ms + LOOK_MS)
@@ -94,14 +98,14 @@ class Payments(Observer):
             raise Violation("balances", f"{SPACE} was paid for, and does not go on: {failure.message}")
 
     def _has_alarm(self) -> bool:
-        """Read whether the alarm of the till is still to ring. Raises Violation."""
+        """Read whether the document's alarm is still pending. Raises Violation."""
         reply = self._ask(Kind.READ, "")
         if reply.failure is not None:
             raise Violation("balances", f"{SPACE} does not go on reading")
         return bool(msgspec.json.decode(reply.payload)["ordered"])
 
     def _paid(self, messages: int) -> None:
-        """Pay, and wait until all nodes know it."""
+        """Pay, and wait until all nodes know of the payment."""
         replies: list[Reply] = []
         self._pay(messages, replies.append)
         self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
@@ -110,7 +114,7 @@ class Payments(Observer):
         self.world.run_until(self.world.now_ms + NOTICED_MS)
 
     def _ask(self, kind: Kind, channel: str) -> Reply:
-        """Run one operation. Raises Violation for any other refusal than that of a balance. A document may be there already."""
+        """Run one operation. Raises Violation for any error except an exhausted balance or an existing document."""
         replies: list[Reply] = []
         key = b"" if kind is Kind.READ else self._source.randbytes(16)
         operation = Operation(0, kind.value, SPACE, KEY, "payer@sim", channel, b"" if kind is Kind.READ else b"{}", key)

@@ -1,9 +1,8 @@
-"""Events for the placement controller: a node stays dead for long, a node is drained or decommissioned, and there are spare
-nodes.
+"""Events for the placement controller: a long node outage, and a node that is drained or decommissioned.
 
-Only for seeds with more nodes than replicas. The timers are short, so that what normally takes minutes fits into a run. There
-is no gossip here: a node counts as dead if most nodes say so. After healing the controller must finish: every shard has the
-right number of voters and no learners, and a decommissioned node holds nothing.
+They occur only in seeds with more nodes than replicas. The timers are short, so that operations that normally take minutes fit
+into a run. These seeds have no gossip: a node counts as dead if most nodes report it. After healing, the controller must
+finish: every shard has the right number of voters and no learners, and a decommissioned node is empty.
 """
 
 from __future__ import annotations
@@ -37,8 +36,11 @@ NEVER_MS = float("inf")
 
 @dataclass(frozen=True, slots=True)
 class PlacementScenario:
-    """dies_ms: when the node with the index `dying` ends. It stays down until everything is healed.
-    standing_ms: when the node with the index `leaving` gets the new `standing`. None: no node does.
+    """The schedule of events for the placement controller in one run: a long node outage and an optional drain or decommission.
+
+    dies_ms: when the node with index `dying` crashes. It stays down until all faults are healed.
+    standing_ms: when the node with index `leaving` enters the membership state `standing`.
+    standing: None if no node changes its state.
     """
 
     rules: PlacementRules
@@ -69,7 +71,7 @@ def draw_placement(streams: Streams, nodes: int, factor: int) -> PlacementScenar
 
 
 class PlacementEvents(Observer):
-    """Causes the events, counts rare decisions of the controller, and checks the result."""
+    """An observer that triggers placement events, counts the controller's rare decisions, and checks the final placement."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -146,9 +148,9 @@ class PlacementEvents(Observer):
         self._terms.add(plan.term)
 
     def behind(self) -> list[str]:
-        """What the controller still has to do."""
+        """The controller's outstanding work."""
         if self._rules is None or self.world.avoided is not None:
-            return []  # the controller may wait for a node that has a lasting fault, because it does not look faulty
+            return []  # the controller may keep waiting for a faulty leader, because it looks healthy
         plan = self._plan()
         if not self._standing_is_set or plan is None:
             return ["the placement controller does not know a node's new standing, or has no plan yet"]

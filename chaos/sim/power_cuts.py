@@ -1,8 +1,8 @@
-"""A node without peers loses its power while documents pay each other. In some seeds this happens beside the cluster.
+"""A phase that cuts the power of a single-node cluster while its documents transfer coins. Some seeds run it.
 
-Such a node applies what commands cause before it is durable, and syncs once (`cluster.core.alone`). Its power is cut before a
-random command, and any number of the writes since the last sync survives. Then everything that clients were told must be there,
-and no coin may be lost or made.
+Such a node applies follow-up commands before they are durable, and syncs once (`cluster.core.alone`). Its power is cut before a
+random command, and a random number of the unsynced writes survive. Every acknowledged write must then be present, and the
+number of coins must be conserved.
 """
 
 from __future__ import annotations
@@ -23,26 +23,29 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 CUT_OFF: Final = 0.1
-"""Share of seeds in which this happens."""
+"""Share of seeds with this phase."""
 CUTS: Final = 6
 SPACE: Final = "purse"
 KEYS: Final = ("a", "b", "c", "d")
 WHO: Final = "ann@sim"
 PAYMENTS: Final = 8
-"""At most so many before each cut."""
+"""The maximum number of payments before each power cut."""
 BUNDLE: Final = from_path(Path(purse.__file__)).encode()
 
 
 class _PowerCut(Exception):
-    pass
+    """The exception that interrupts the node at the command where its power fails."""
 
 
 def _nothing(_: LogCommand) -> None:
-    """The power stays on."""
+    """A command hook that leaves the power on."""
 
 
 class _LoneNode:
-    """What its clients know. told: the newest position of each purse that they were told."""
+    """A single-node cluster that loses power at random commands, together with the client that checks it.
+
+    _told: the newest position of each purse that the client has observed.
+    """
 
     def __init__(self, world: World) -> None:
         self._source = world.streams.named("power cuts")
@@ -53,7 +56,7 @@ class _LoneNode:
             self._send(Kind.CREATE, key)
 
     def _send(self, kind: Kind, key: str, channel: str = "", **parameters: Any) -> Reply | None:
-        """The reply, if the power stays on."""
+        """Send an operation. Returns its reply, or None if the power fails first."""
         replies: list[Reply | Delta] = []
         stream = self._node.open_stream(replies.extend)
         operation = Operation(1, kind, SPACE, key, WHO, channel, msgspec.json.encode(parameters))
@@ -72,7 +75,7 @@ class _LoneNode:
         return None
 
     def pay_until_the_power_fails(self) -> None:
-        """Payments cause two more commands each."""
+        """Send payments, and cut the power at a random command. Each payment causes two more commands."""
         left = self._source.randint(1, 3 * PAYMENTS)
 
         def count(_: LogCommand) -> None:
@@ -89,7 +92,7 @@ class _LoneNode:
         self._node.on_command = _nothing
 
     def check(self) -> None:
-        """Raises Violation."""
+        """Check that no acknowledged write is lost and that coins are conserved. Raises Violation."""
         coins = 0
         for key, told in dict(self._told).items():
             reply = self._send(Kind.READ, key)
@@ -105,7 +108,7 @@ class _LoneNode:
 
 
 def cut_power(world: World) -> None:
-    """Cut it some times, and look at the purses after each. Raises Violation."""
+    """Cut the power `CUTS` times, checking the purses after each. Raises Violation."""
     node = _LoneNode(world)
     for _ in range(CUTS):
         node.pay_until_the_power_fails()

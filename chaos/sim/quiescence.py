@@ -1,7 +1,7 @@
-"""When everything is done, each replica falls asleep, also if a node of its shard is lost for good.
+"""A phase that checks that every idle replica quiesces, even if a node of its shard is permanently lost.
 
-An idle shard must cost nothing. One that repeats something for ever breaks no promise to a client, but a real node has
-thousands of them.
+An idle shard must cost nothing. One that retries something indefinitely is invisible to clients, but a real node has thousands
+of shards.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 WITHIN_MS: Final = 30_000.0
-"""A ring of links that never settles needs some seconds until its pauses are longer than an election timeout."""
+"""The deadline. A cycle of links that never converges needs several seconds until its backoff exceeds an election timeout."""
 
 
 def await_quiescence(world: World) -> None:
-    """Run until each replica has been seen without a timer. Something may wake it again."""
+    """Run until each replica has been seen without a pending timer. It may wake again afterwards."""
     restless = _awake(world)
 
     def all_slept() -> bool:

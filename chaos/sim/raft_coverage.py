@@ -1,7 +1,7 @@
-"""Counts which rare paths of Raft a run has taken, from the input and the effects of each step of a Raft core.
+"""Counts the rare Raft code paths that a run takes, from the input and the effects of each step of a Raft core.
 
-The product has no counters for this. During a run, this module wraps methods of its classes and compares the state before and
-after each call. A path that no seed takes is not tested by any number of seeds.
+Production code has no counters for this purpose. During a run, this module wraps its methods and compares the state before and
+after each call. The counts reveal paths that no seed exercises.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ _LIVENESS = frozenset((LivenessChanged, LeaderLost))
 
 @contextmanager
 def observed(marks: Counter[str]) -> Iterator[None]:
-    """Inside the block every step of every Raft core counts into `marks`."""
+    """Count the paths of every Raft core's steps in `marks`, inside the block."""
     step, answer, ask_again = Raft.step, RequestTracker._answer_by_lease, WaitingReads.ask_again
 
     def observed_step(core: Raft, event: Event, now_ms: float) -> Effects:
@@ -104,7 +104,7 @@ def observed(marks: Counter[str]) -> Iterator[None]:
 
 
 class _Before:
-    """The state of a core before a step."""
+    """The state of a Raft core before a step, which is compared with the state afterwards to count rare code paths."""
 
     __slots__ = (
         "asleep",
@@ -212,7 +212,7 @@ class _Before:
                 marks["offers_declined"] += 1
 
     def _count_held_back_campaign(self, state: State, marks: Counter[str]) -> None:
-        """A deadline expired or the replica was asked to campaign, but it did not."""
+        """Count a campaign that was suppressed although a deadline expired or the replica was asked to campaign."""
         if self.role is Role.LEADER or state.role is Role.CANDIDATE or not state.may_campaign:
             return
         if self.hangs and state.role is Role.FOLLOWER:
@@ -234,6 +234,6 @@ class _Before:
             marks["leaders_retired"] += 1
         if self.joint and not state.configuration.outgoing:
             marks["joint_configurations_left"] += 1
-            # If the log was cut after this configuration, it is known to be old, but not which leader entered it.
+            # If the log was compacted past this configuration, the term in which it was entered is unknown.
             if self.configured >= state.log.snapshot.index and state.log.term_of(self.configured) < state.term:
                 marks["joint_configurations_left_by_the_next"] += 1

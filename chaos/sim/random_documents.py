@@ -1,8 +1,7 @@
-"""Random document classes: fields, handlers and views drawn from a seed, and messages for them.
+"""Generates random document classes, with fields, handlers and views, and messages for them.
 
-The product must undo, replay, copy, send and show everything that the programming model allows, also in combinations that no
-author of a test has thought of. The simulator knows nothing about the content of such a document, so only the checks that hold
-for every document apply.
+Moot must roll back, replay, copy, send and render everything that the programming model allows, including combinations that no
+test author has thought of. The simulator has no model of such a document's content, so only the general checkers apply.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ SPACE = "drawn"
 SHARE = 0.15
 """Share of seeds with such a document."""
 HANDLERS = (2, 5)
-"""Fewest and most handlers of a class. Clients do not know the number, so some messages have an unknown channel."""
+"""The minimum and maximum number of handlers. Clients do not know the number, so some messages have an unknown channel."""
 STEPS_MAX = 4
-"""Most steps of one handler."""
+"""The maximum number of statements in one handler."""
 FAULT = 'raise ValueError("meant")'
 """How a handler fails on purpose. Any other failure is a bug."""
 CAUGHT = "try:\n                raise No()\n            except Refused:\n                self.turn += 2"
@@ -58,9 +57,10 @@ class Drawn(Document, version=1):
 
 @dataclass(frozen=True, slots=True)
 class _Kind:
-    """A kind of field.
+    """A field type for randomly generated documents, with the source snippets that declare, modify and display it.
 
-    declared: type and default. options: further arguments of the field.
+    declared: the type and the default value.
+    options: additional arguments of the field.
     steps: statements for handlers, which have the arguments `place` and `number`.
     seen: the expression that a view shows.
     """
@@ -154,7 +154,7 @@ def bundle(source: random.Random) -> bytes:
     lines += ["", "    @read.view", "    def all_of_it(self) -> list[str]:"]
     lines.append(f"        return [{', '.join(f'str({_seen(kind, number)})' for number, kind in enumerate(chosen))}]")
     place = source.randrange(len(chosen))
-    if source.random() < 0.5:  # without it, viewers of whom the policy says the same share what they see
+    if source.random() < 0.5:  # without this view, viewers with the same policy results share one view
         lines += ["", "    @read.view", "    def of_one(self, who: Principal) -> str:"]
         lines.append(f"        return who.agent + str({_seen(chosen[place], place)}) if self.is_odd(who) else ''")
     return from_source("\n".join(lines) + "\n").encode()
@@ -178,7 +178,7 @@ def _declaration(kind: _Kind, source: random.Random) -> str:
 
 @dataclass(slots=True)
 class RandomDocumentWork(Workload):
-    """Draws operations on such a document."""
+    """A workload generator for a document of a randomly generated class."""
 
     def draw_messages(self) -> tuple[Work, ...]:
         """Some seeds have one such document. It is written, read, watched, and sometimes deleted and created again."""

@@ -1,7 +1,7 @@
-"""Random streams: one for each concern, all derived from the seed.
+"""Independent random streams, one for each concern, all derived from the seed.
 
-Invariant: the numbers of a stream depend on the seed and the stream's name only. Removing a fault, or drawing more numbers
-for one concern, leaves all others unchanged. This is what makes it possible to shrink a failing seed.
+Invariant: a stream's numbers depend only on the seed and the stream's name. Removing a fault, or drawing more numbers from one
+stream, leaves all others unchanged. This makes it possible to shrink a failing seed.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import random
 
 
 class Streams:
-    """Named random streams of one seed."""
+    """A set of independent, named random number generators that are derived from one seed."""
 
     def __init__(self, seed: int) -> None:
         self._seed = seed

@@ -1,11 +1,10 @@
-"""Documents in WebAssembly that tell what earlier calls of their module have left behind. It must be nothing, though nodes keep
-instances for the next call.
+"""WebAssembly documents that report any state left over from earlier calls of their module.
 
-All nodes of a run are in one process and share what it keeps. So a call of one node meets whatever the last one left, of
-whichever node. `chaos.checkers.fresh_instances` makes each call again.
+There must be none, even though nodes reuse instances. All nodes of a run share one process and its cached instances, so a call
+sees whatever the previous call left, on any node. `chaos.checkers.fresh_instances` repeats each call in a fresh instance.
 
-There are three modules. The second one also changes its table, so no instance of it may be kept. The third one is a program in
-JavaScript, which reads the document while it runs.
+There are three modules. The second also modifies its table, so its instances must never be reused. The third is a JavaScript
+program, which reads the document while it runs.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
 
 SPACES: Final = ("remains", "remains_of_tables", "remains_of_programs")
 TRAPS: Final = ("unreachable", "accessed the clock")
-"""How their functions `fail` end."""
+"""The traps with which the modules' `fail` functions end."""
 _TEXT: Final = Path(documents.__file__).with_name("remains.wat")
 _CHANGES_TABLE: Final = ("(nop)", "(table.set (i32.const 0) (ref.func $two))")
 _NEVER_KEPT: Final = ('(export "memory")', '(export "memory") (export "moot:never")')
@@ -52,7 +51,10 @@ _MANIFEST_OF_PROGRAM: Final = _MANIFEST | {
 
 
 class WatchedCall(NamedTuple):
-    """A call that was made. again: makes it in a fresh instance."""
+    """A recorded WebAssembly call, with its request and its outcome.
+
+    again: repeats the call in a fresh instance.
+    """
 
     request: bytes
     ended: Ended
@@ -60,9 +62,9 @@ class WatchedCall(NamedTuple):
 
 
 class WatchedGuest:
-    """A module that remembers its calls.
+    """A wrapper around a WebAssembly module that records its calls, so that a checker can repeat them in fresh instances.
 
-    calls: those that were not taken yet.
+    calls: the calls that have not been checked yet.
     """
 
     manifest = _MANIFEST
@@ -75,7 +77,7 @@ class WatchedGuest:
         self._kept: Guest = self._fresh
 
     def begin(self) -> None:
-        """Begin a run, without what earlier ones have left."""
+        """Reset the module for a new run."""
         self._kept = engine().compile_module(self.module)
         self.calls.clear()
 
@@ -87,7 +89,10 @@ class WatchedGuest:
 
 
 class WatchedProgram(Program):
-    """The same for a program. It is made again as on a node that has just loaded it, and is given what it has read."""
+    """A wrapper around a JavaScript program that records its calls, so that a checker can repeat them.
+
+    A repeated call runs in a freshly loaded program, and reads the same state as the original call.
+    """
 
     manifest = _MANIFEST_OF_PROGRAM
 
@@ -97,7 +102,7 @@ class WatchedProgram(Program):
         self.begin()
 
     def begin(self) -> None:
-        """See WatchedGuest."""
+        """Reset the program for a new run."""
         self._kept: Program = engine().compile_module(self.module)
         self.engine = self._kept.engine
         self.calls.clear()
@@ -158,7 +163,7 @@ def spaces() -> dict[str, bytes]:
 
 @cache
 def _compiled() -> list[DocumentProgram]:
-    """The code. While this process keeps it, all nodes use it, and so the watched modules."""
+    """The compiled programs. They are cached, so that all simulated nodes share them and use the recording wrappers."""
     loaded = []
     for space, data in spaces().items():
         code = CompiledManifest(bundles.decode(data), bundles.code_hash(data), _guests()[space])

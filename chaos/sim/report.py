@@ -14,7 +14,7 @@ CALLS_SHOWN = 400
 
 
 def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
-    """Everything about one run, the most important last."""
+    """The full report of one run, with the most important information last."""
     limits = ", ".join(f"{name}={value}" for name, value in asdict(scenario.limits).items())
     lines = [
         f"seed {scenario.seed}, Python {platform.python_version()}, trace {outcome.trace}",

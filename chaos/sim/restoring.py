@@ -1,10 +1,11 @@
-"""The end of some runs: all machines are lost, and a new cluster begins with what the archive has.
+"""The final phase of some runs: all machines are lost, and a new cluster is restored from the archive.
 
-It must have every document as it was, but for its epoch. No alarm may ring until an operator releases them, and then all that
-were missed must. An earlier moment is restored, too: each document must be what replicas had at its position.
+Every document must be unchanged except for its epoch. No alarm may fire until an operator releases the missed alarms, and then
+all of them must. An earlier point in time is restored too, where each document must match what the replicas had at its
+position.
 
-In half of these runs one machine is lost later than the others. An operator makes it go on alone, and it ships a while longer:
-a new line of each shard (`cluster.archive.logs`). If it was off for a while, it gets from the archive what it missed.
+In half of these runs, one machine outlives the others. An operator recovers it from quorum loss, and it continues to archive a
+new log lineage for each shard (`cluster.archive.logs`). If it was down for a while, it catches up from the archive.
 """
 
 from __future__ import annotations
@@ -44,15 +45,15 @@ if TYPE_CHECKING:
 
 PLACE = b'{"shard":'
 TURNS_HELD = 20
-"""Without an operator, nothing rings in these."""
+"""The number of turns to observe that no alarm fires without an operator."""
 RELEASED_PER_SECOND = 50
 SKEW_MS_MAX = 2_000.0
-"""Before the first fault, no wall clock is ahead by more."""
+"""The most that a wall clock can be ahead before the first fault."""
 _OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
 
 
 def restore_archive(world: World) -> None:
-    """Restore the archive of a run. Raises Violation if a document is not what it was."""
+    """Restore the archive of a run. Raises Violation if a document has changed."""
     assert world.scenario.archive is not None
     if any(replica.cache.doubted for node in world.running() for replica in node.core.replicas.values()):
         return  # no base is written of such a shard, so there may be a gap
@@ -79,7 +80,7 @@ def _documents(world: World, *cores: NodeCore) -> dict[Name, DocumentCheckpoint]
 
 
 def _check_none_lost(before: dict[Name, DocumentCheckpoint], after: dict[Name, DocumentCheckpoint]) -> None:
-    """Raise Violation if the survivor of a cluster lacks something of the shards that it has."""
+    """Raise Violation if a document on the surviving node is at an earlier index than before."""
     for name in before.keys() & after.keys():
         was, now = before[name].index, after[name].index
         if now < was:
@@ -87,7 +88,7 @@ def _check_none_lost(before: dict[Name, DocumentCheckpoint], after: dict[Name, D
 
 
 def _restore_earlier(world: World) -> None:
-    """Restore some moment of the run, at which the cluster had decided something by any clock."""
+    """Restore a random point in time at which the cluster metadata already existed according to every clock."""
     ago_ms = world.streams.named("archive/moment").uniform(0, world.now_ms - world.began_ms - SKEW_MS_MAX)
     for name, record in _restored(world, world.true_wall_ms - ago_ms).items():
         chain = world.replicas.chain_at(name, (record.epoch, record.index))
@@ -98,7 +99,7 @@ def _restore_earlier(world: World) -> None:
 
 
 def _restored(world: World, at_ms: float) -> dict[Name, DocumentCheckpoint]:
-    """The documents of a new cluster that begins with the archive as it was at this moment."""
+    """Restore the archive to the time `at_ms`, and return the new cluster's documents."""
     archive, engine = Archive(world.archiving.store, ""), MemoryEngine()
     try:
         plan = plan_restore(archive, at_ms)
@@ -118,7 +119,7 @@ def _restored(world: World, at_ms: float) -> dict[Name, DocumentCheckpoint]:
 
 
 def _release_alarms(world: World, node: LoneNode) -> None:
-    """Wait until the alarms and asks that were due have run. Only those of clocks count: other spaces may have to pay first."""
+    """Release the missed alarms and ask timeouts, and wait for those in the `clock` space. Others may need a payment first."""
     replicas = node.core.replicas.values()
     clocks = [(replica, name) for replica in replicas for name in world.documents_of(replica.id) if name[0] == "clock"]
 
@@ -139,7 +140,10 @@ def _order(node: LoneNode, channel: str, request: object) -> None:
 
 
 def _fetch_files(world: World, node: LoneNode, *, all_there: bool) -> None:
-    """Wait until a restored node has the large files that its documents name. all_there: whether the archive has them all."""
+    """Wait until a restored node has fetched the large files that it references.
+
+    all_there: whether the archive has them all.
+    """
     files = node.core.files
     node.run_until(
         "the restored node still fetches files",
@@ -150,7 +154,7 @@ def _fetch_files(world: World, node: LoneNode, *, all_there: bool) -> None:
 
 
 def _replayed(world: World, node: LoneNode) -> dict[Name, DocumentCheckpoint]:
-    """The documents of each shard when the node has just replayed its log, and has run no alarm or anything else since then."""
+    """The documents of each shard just after log replay, before any alarm or other command has run."""
     found: dict[Name, DocumentCheckpoint] = {}
     waiting = dict(node.core.replicas)
 
@@ -169,8 +173,10 @@ def _replayed(world: World, node: LoneNode) -> dict[Name, DocumentCheckpoint]:
 
 
 def _survivor(world: World) -> LoneNode | None:
-    """The last machine, when it has everything that the archive has. None if none can go on alone, or if the archive has a gap:
-    then nothing can be restored before the new lines have bases.
+    """Recover the last machine from quorum loss, and return it once it and the archive have both caught up.
+
+    Returns None if no machine can be recovered, or if the archive has a gap, which prevents a restore until the new lineages
+    have bases.
     """
     sound = [node for node in world.running() if SYSTEM_SHARD in node.core.replicas and not node.disk.rotten]
     if not sound or world.archive.gaps:
@@ -178,7 +184,7 @@ def _survivor(world: World) -> LoneNode | None:
     last = sound[0]
     disk, shards = world.old_disks.get(last.name, (last.disk, 0))
     if disk.rotten or disk.torn or shards != len(last.core.router.map.shards):
-        disk = last.disk  # a shard is not split while one of its voters is off
+        disk = last.disk  # a shard is not split while one of its voters is down
     disk = disk.after_crash(disk.unsynced_batches)
     disk.seen = lambda disk, batch: None
     others = [name for name in world.names if name != last.name]
@@ -210,7 +216,7 @@ def _recover(world: World, node: LoneNode, lost: frozenset[NodeId]) -> RecoveryP
 
 
 def _records(world: World, replica: ShardReplica) -> Iterator[tuple[Name, DocumentCheckpoint]]:
-    """All documents that are led here, without what recoveries and restores change."""
+    """The checkpoints of all documents that this replica leads, without the fields that recoveries and restores change."""
     if replica.id != SYSTEM_SHARD and replica.serves:
         for name in world.documents_of(replica.id):
             record = _record(replica, name)
@@ -231,8 +237,9 @@ def _records(world: World, replica: ShardReplica) -> Iterator[tuple[Name, Docume
 
 
 def _without_places(table: StoredTable) -> StoredTable:
-    """An erasure is answered with its place in the log, and a restored cluster may have it in another shard. So the chain of
-    answers is another one too.
+    """Blank the stored responses of erasures, which contain a log location that may be in another shard after a restore.
+
+    The hash chain of such a document then differs too.
     """
     sessions = [
         replace(
@@ -248,7 +255,7 @@ def _record(replica: ShardReplica, name: Name) -> DocumentCheckpoint | None:
     try:
         return decode_record(replica.cache.get(*name).record())
     except (StorageDamaged, CodeMissing):
-        return None  # rot that has not been read before, or code that a new leader has not fetched yet
+        return None  # latent corruption, or code that a new leader has not fetched yet
 
 
 def _difference(before: DocumentCheckpoint, after: DocumentCheckpoint) -> str:

@@ -1,9 +1,10 @@
-"""An operator gives new code to some documents of a space, then to all, and rolls it back, while clients use them.
+"""An operator that deploys new code to a canary set of documents, then to the whole space, and rolls it back, under load.
 
-The new code differs from the old one by a comment. So every checker of these documents holds as before, and shows what an
-upgrade loses or repeats: alarms, asks, links, cursors, connections, files, or messages on their way.
+The new code differs from the old only by a comment. All checkers of these documents therefore still apply, and detect anything
+that an upgrade loses or duplicates: alarms, asks, links, cursors, connections, files, or messages in flight.
 
-A document gets the new code only if a plan had it. In the end, each one that is read has the code of the last order.
+A document gets the new code only if a rollout plan included it. At the end, every document that is read has the code of the
+last step.
 """
 
 from __future__ import annotations
@@ -36,14 +37,14 @@ SHARE: Final = 0.2
 SPACES: Final = frozenset(
     ("album", "article", "chat", "clock", "drawn", "echo", "hands", "kiosk", "lobby", "mirror", "notes", "purse", "text")
 )
-"""The others get new code from elsewhere, or their checkers count each command."""
+"""The spaces that may get rollouts. The others are upgraded elsewhere, or their checkers count every command."""
 SPACES_MAX: Final = 3
 ORDERS_MAX: Final = 4
 PAUSES_MS: Final = (0.0, 50.0, SAFETY_MS / 4)
 
 
 class Order(enum.Enum):
-    """What the operator does with the new code."""
+    """A step of a rollout: deploy new code to the canary documents, deploy it to all documents, or roll it back."""
 
     CANARY = "canary"
     ALL = "all"
@@ -59,7 +60,11 @@ _NEXT: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """What happens to one space. canaries: the keys that get the code first. orders: each with the pause before it."""
+    """The plan for a staged deployment of new code to one space.
+
+    canaries: the keys that get the code first.
+    orders: the steps, each with the delay before it.
+    """
 
     space: str
     canaries: tuple[str, ...]
@@ -88,7 +93,7 @@ def _commented(bundle: bytes) -> bytes:
 
 
 class RolloutRunner(Observer):
-    """Carries out one rollout, and checks it."""
+    """A simulated operator that executes one staged rollout and checks that each document gets the intended code."""
 
     def __init__(self, world: World, rollout: Rollout) -> None:
         super().__init__(world)
@@ -125,7 +130,7 @@ class RolloutRunner(Observer):
         self.world.operate(channel, Kind.SEND, msgspec.json.encode(request), self._answered)
 
     def _answered(self, reply: Reply) -> None:
-        # A repeat is refused if an attempt whose answer was lost has done it.
+        # A retry is rejected if an earlier attempt succeeded but its response was lost.
         if reply.failure is not None and "deployed to this space meanwhile" not in reply.failure.message:
             raise Violation("rollouts", f"{self._given[-1].value} of {self._rollout.space}: {reply.failure.message}")
         self._done += 1
@@ -143,7 +148,7 @@ class RolloutRunner(Observer):
             self.world.marks["documents_rolled_back"] += 1
 
     def behind(self) -> list[str]:
-        """Documents that lack the code of the last order. They get it when they are used, so they are read."""
+        """Documents that do not have the code of the last step. Upgrades are lazy, so this also reads them."""
         outdated = list(self._outdated()) if self._given else []
         for name in outdated:
             if name not in self._reading:
@@ -157,7 +162,7 @@ class RolloutRunner(Observer):
         for leader in leaders:
             for space, key in self.world.documents_of(leader.id):
                 if space == self._rollout.space and (last is not Order.CANARY or key in self._rollout.canaries):
-                    with suppress(StorageDamaged):  # rot that has not been read before
+                    with suppress(StorageDamaged):  # latent corruption that the node has not read yet
                         live = leader.cache.get(space, key)
                         if live.instance is not None and live.code_hash != wanted:
                             yield space, key

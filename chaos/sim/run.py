@@ -1,24 +1,24 @@
-"""Runs one scenario through its phases and gives the verdict.
+"""Runs one scenario through its phases and returns the outcome.
 
-warm up             processes start, a leader is elected, code is deployed; no faults
-safety              client operations and faults; only the safety checks must hold
-heal                every fault ends, except that data lost by a disk stays lost
-gateway partition   in some seeds: a gateway and a leader do not reach each other; its clients must be served elsewhere
-faulty leader       in some seeds: one leader stays faulty; the others must finish everything without it
-converge            within HEAL_MS every accepted operation is answered, viewers have caught up, and replicas are equal
-gathering           in some seeds: all clients are at one gateway; they must spread again
-overload            in some seeds: a crowd asks a leader for more than it can do; nobody must wait for long
-payments            in some seeds: a space uses up its balance; it must go on reading, and writing when more is paid
-power cuts          in some seeds: a node without peers loses its power again and again; it must lose nothing else
-connection flood    in some seeds: strangers take all files that a node may open; it must go on
-quiet               in some seeds: nobody writes for long, and then pages that somebody watches must still follow
-counted work        in some seeds: what nodes do for strangers, windows and pages of history is counted
-quiescence          every replica must fall asleep
+warm up             processes start, leaders are elected, code is deployed; no faults
+safety              client operations and faults; only the safety invariants must hold
+heal                every fault ends, but data that a disk has lost stays lost
+gateway partition   in some seeds: a gateway cannot reach a leader; its clients must be served elsewhere
+faulty leader       in some seeds: one leader stays faulty; the others must finish all work without it
+converge            within HEAL_MS, every accepted operation completes, viewers catch up, and replicas are equal
+gathering           in some seeds: all clients connect to one gateway; they must be rebalanced
+overload            in some seeds: clients overload a leader; latency must stay bounded
+payments            in some seeds: a space exhausts its balance; reads must continue, and writes resume after a payment
+power cuts          in some seeds: a single-node cluster loses power repeatedly; it must lose no acknowledged write
+connection flood    in some seeds: unauthenticated clients exhaust a node's file descriptors; it must keep running
+quiet               in some seeds: after a long time without writes, watched pages must still be updated
+counted work        in some seeds: the work for unauthorized messages, windows and history pages must stay bounded
+quiescence          every replica must quiesce
 audit               all checkers examine the final state
-restore             in some seeds: a new cluster begins with the archive, and has every document
+restore             in some seeds: a new cluster is restored from the archive, and must have every document
 
-A run with disasters has its own phases after the warm-up (`chaos.sim.disasters.run`). So has each of the two worlds of a
-scenario about privacy (`chaos.sim.privacy.run`).
+After the warm-up, runs with disasters (`chaos.sim.disasters.run`) and privacy runs (`chaos.sim.privacy.run`) have their own
+phases.
 """
 
 from __future__ import annotations
@@ -78,20 +78,20 @@ OPTIONAL_SPACES = (
 WARM_UP_MS = 30_000.0
 HEAL_MS = 60_000.0
 PUSHED_MS = STANDING_TIMEOUT_MS / 2
-"""Pages must follow a write before gateways repeat their questions, which would hide that a leader has forgotten one."""
+"""Pages must reflect a write before gateways refresh their live queries, which would hide that a leader has lost one."""
 OPERATOR_MS = 300.0
-"""After healing, an operator waits so long before it looks for wiped nodes that no peer accepts."""
+"""The delay after healing before the operator looks for wiped nodes that no peer accepts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a run.
+    """The result of one simulated run: its verdict, statistics and diagnostics.
 
-    violation: the broken promise. Empty if none was.
-    trace: a digest of all events. Equal for equal runs.
-    ring, log, calls: the last events, the notes and all client calls. Only for failed runs, or on request.
-    availability: of writes, in runs with a story of `chaos.sim.days`.
-    story, document: of an author's test that failed: what happened, and the state or the view that failed.
+    violation: a description of the violated invariant; empty if the run passed.
+    trace: a digest of all events, which is equal for identical runs.
+    ring, log, calls: the last events, the log and all client calls. Set only for failed runs, or on request.
+    availability: the write availability, in runs with a membership scenario (`chaos.sim.days`).
+    story, document: for a failed author's test, its log and the state or view that failed the check.
     """
 
     seed: int
@@ -116,9 +116,10 @@ class Outcome:
 
 
 def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[Violation], None] | None = None) -> Outcome:
-    """Simulate a scenario. detailed: fill in `log`, `calls` and `ring` also if the run passes.
+    """Simulate a scenario.
 
-    on_violation: called with a broken promise, while its traceback leads to the world as it was then.
+    detailed: fill in `log`, `calls` and `ring` even if the run passes.
+    on_violation: called with a violation while its traceback still references the world at the time of the failure.
     """
 
     def outcome_of(make_world: Callable[[Scenario], World]) -> Outcome:
@@ -132,7 +133,7 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
     if (outcome := outcome_of(first)).failed:
         return outcome
     outcome = outcome_of(second)
-    # A difference between the worlds is a leak only if a world equals itself.
+    # A difference between the worlds is a leak only if rerunning the first world gives the same result.
     if (outcome.failed or scenario.privacy.repeated) and (repeated := outcome_of(first)).failed:
         return repeated
     return outcome
@@ -140,7 +141,7 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
 
 @contextmanager
 def _without_garbage_collection() -> Iterator[None]:
-    """A run ends before it has much garbage. Collections would scan the living world again and again, which takes longer."""
+    """Disable garbage collection. A run produces little garbage, and repeatedly scanning its live objects is slow."""
     collects = gc.isenabled()
     gc.disable()
     try:
@@ -260,7 +261,7 @@ def _run_phases(world: World) -> float:
     if scenario.work_counted:
         counted_work.count_work(world)
         _converge(world)
-    if scenario.authored is None:  # an author's document may have an alarm that always rings
+    if scenario.authored is None:  # an author's document may have a recurring alarm
         await_quiescence(world)
         _converge(world)
     if scenario.limits.restarted:
@@ -337,7 +338,7 @@ def _spaces(world: World) -> dict[str, bytes]:
 
 
 def _heal(world: World) -> None:
-    """End every fault. A node whose log or metadata is rotten cannot recover: an operator takes it out."""
+    """End every fault. A node with a corrupt log or metadata cannot recover, so the operator removes it."""
     scenario = world.scenario
     world.note("heal", "world", "")
     if scenario.archive is not None and scenario.archive.recovers and scenario.archive.late:
@@ -373,7 +374,7 @@ def _without_a_leader(world: World, leader_fault: LeaderFault) -> None:
         return  # a move cannot end without the node that it concerns
     node = begin_leader_fault(world, leader_fault)
     if node is not None:
-        # A leader that cannot write shows that only when somebody writes to its shard.
+        # A leader's inability to write is visible only when a client writes to its shard.
         shard_of = world.splits.shard_map.shard_of
         keys = (key for key in map("late{}".format, count()) if shard_of("ledger", key) == SICK_SHARD)
         for client, key in zip(range(len(world.clients)), keys, strict=False):
@@ -431,7 +432,7 @@ def _unfinished(world: World) -> list[str]:
 
 
 def _misplaced(world: World, leader: ShardReplica) -> list[str]:
-    """Where a shard's replicas do not match its configuration, or a node's shard map does not match it."""
+    """Mismatches between a shard's configuration and the replicas or shard maps of the nodes."""
     if leader.raft.configuration.outgoing:
         return [f"shard {leader.id} is inside a joint configuration"]
     places = dict(leader.raft.configuration.places)
@@ -451,7 +452,7 @@ def _misplaced(world: World, leader: ShardReplica) -> list[str]:
 
 
 def _takes_part(world: World, node: SimulatedNode) -> bool:
-    """Whether a node runs and has a connection. Peers refuse a boot generation that is lower than the one they know."""
+    """Whether a node is running and has a connection. Peers reject a boot generation that is lower than one they have seen."""
     return node.up and any(link.up for pair, link in world.network.links.items() if node.name in pair)
 
 

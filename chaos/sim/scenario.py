@@ -1,10 +1,10 @@
-"""Draws everything that a seed decides: the limits of the cluster, the operations of its clients, and the faults.
+"""Generates everything that a seed determines: the cluster's limits, the client operations, and the faults.
 
-This is swarm testing (Groce et al., 2012): a seed switches each kind of fault on or off and draws each limit, mostly from tiny
-values. So rare paths are common, and a fault that would hide another is missing in many seeds.
+This is swarm testing (Groce et al., 2012): a seed enables or disables each kind of fault and picks each limit, mostly from tiny
+values. Rare paths therefore become common, and a fault that would mask another is absent from many seeds.
 
-Unless it has disasters, every scenario is recoverable. At most one node loses data that it had synced (wipe, rot). So a
-majority always holds what was acknowledged, and once all faults are over that majority must answer everything.
+Every scenario without disasters is recoverable. At most one node loses synced data, through a wipe or corruption. A majority
+therefore always holds the acknowledged writes, and must complete every operation once all faults have ended.
 """
 
 from __future__ import annotations
@@ -77,17 +77,17 @@ from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 
 PATIENT_MS = 600_000.0
-"""Longer than any run: a client with this timeout must get an answer to everything that was accepted."""
+"""A timeout that is longer than any run, so every accepted operation must get a response."""
 LEASES = 0.25
 """Share of seeds with lease reads, unless `LEASED` has another share for the seed's theme."""
 LEASE_DRIFT = 0.2
 """How far two clocks may drift apart in seeds with lease reads, as a share of the election timeout."""
 LEASED = {Theme.RIVALS: 0.5, Theme.LEASES: 1.0}
 READ_EVERY_MS = {Theme.RIVALS: 40.0, Theme.LEASES: 15.0}
-"""How often all clients read one document. A stale read shows only for a moment; with leases, for the shortest."""
+"""How often all clients read one document. The window for a stale read is short, especially with leases."""
 QUIET_BEFORE_MS = 160.0
 QUIET_AFTER_MS = 450.0
-"""In seeds about leases nothing is written for so long before a leader is cut off, and while one voter still hears it."""
+"""In lease seeds, writes pause for these times before a leader is partitioned and while one voter still reaches it."""
 HANDOVERS = 0.3
 """Share of seeds in which an operator transfers leadership."""
 THEME_SHARES = {Theme.RIVALS: 0.12, Theme.STORMS: 0.12, Theme.LEASES: 0.08}
@@ -97,18 +97,20 @@ SPLIT_SHARE = 0.25
 OLDER_CODE_SHARE = 0.25
 """Share of seeds whose cluster begins with code of release 0.2."""
 UPGRADE_SHARE = 0.4
-"""Share of seeds in which new code is deployed during the run. Seeds about leases have none: an upgrade writes, and they need
-times without writes.
+"""Share of seeds that deploy new code during the run.
+
+Lease seeds never do, because an upgrade is a write and they need periods without writes.
 """
 OPERATOR_EDITS = 0.25
-"""Share of seeds in which an operator repairs and forks documents. Two kinds of seeds have none: those about leases, which need
-times without writes, and those in which a document remembers few sessions. There the answer to a late repeat is forgotten, so
-it would not be known beforehand.
+"""Share of seeds in which an operator repairs and forks documents.
+
+Lease seeds are excluded, because they need periods without writes. So are seeds with small session tables, where the response
+to a late retry may have been evicted and is therefore unpredictable.
 """
 ERASURES = 0.25
+"""Share of seeds in which an operator erases documents, with the same exclusions."""
 UPLOADS = 0.2
 ARCHIVED_UPLOADS = 0.5
-"""Share of seeds in which an operator erases documents, with the same exceptions."""
 THAWS = 0.75
 """Share of seeds in which an operator thaws documents that are frozen because their replicas differ."""
 LEADER_FAULTS = 0.3
@@ -116,28 +118,29 @@ LEADER_FAULTS = 0.3
 FORGETFUL = 0.2
 """Share of seeds in which nodes delete old history."""
 SMALL_CROWDS = 0.3
-"""Share of seeds in which every viewer is served like a crowd."""
+"""Share of seeds in which even a single viewer is served through a watch group."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The numbers of one cluster. Most have the name of the setting that they become.
+    """The size, settings and timing parameters of one simulated cluster. Most fields are named after a production setting.
 
-    entry_cost_ms: how far a node's clock moves while it applies an entry. It makes apply slices end.
+    entry_cost_ms: the simulated time to apply an entry, which makes apply time slices expire.
     drift: the rate of each node's monotonic clock.
     skew_ms: the error of each node's wall clock.
-    sync_ms: how long a sync takes on average.
-    consume_ms: how long an application takes to process a delta.
+    sync_ms: the average duration of a disk sync.
+    consume_ms: the time that an application takes to process a delta.
     restarted: whether all nodes are restarted once more at the end.
-    invariants_checked: whether Raft checks its expensive assertions after every step.
-    operation_timeout_ms: after this time a client gives up, and the outcome is unknown.
-    principals: how many users the clients belong to. One user may have several sessions.
-    commands_max: commands in one log entry. The fewer, the more entries a leader leaves uncommitted when it fails.
-    reply_timeout_ms: a client without an answer for so long closes its stream.
-    snapshot_chunk_bytes: how much of a snapshot is sent at a time. snapshot_bytes_per_second: of snapshots and history.
-    leader_fault: a fault that one leader keeps after everything else is healed.
-    crowds: when viewers are served together.
-    notice_after_ms: how long a commit index waits for entries that take it along.
+    invariants_checked: whether Raft runs its expensive assertions after every step.
+    operation_timeout_ms: the client's timeout, after which the outcome is unknown.
+    principals: the number of users that the clients belong to. One user may have several sessions.
+    commands_max: commands per log entry. With fewer, a failing leader leaves more entries uncommitted.
+    reply_timeout_ms: the time without a response after which a client closes its stream.
+    snapshot_chunk_bytes: the size of a snapshot chunk.
+    snapshot_bytes_per_second: the rate limit for snapshot and history transfers.
+    leader_fault: a fault that one leader keeps after all others are healed.
+    crowds: the thresholds for serving viewers through watch groups.
+    notice_after_ms: how long a new commit index waits to be piggybacked on entries.
     """
 
     nodes: int
@@ -179,41 +182,41 @@ class Limits:
 
     @property
     def keys_max(self) -> int:
-        """How many idempotency keys a document remembers, and how many sessions with the older semantics of the log.
+        """The number of idempotency keys that a document retains, which is also its session limit under older log semantics.
 
-        With fewer, operators could edit documents only in a third of the seeds.
+        With a lower value, only a third of the seeds could have operator edits.
         """
         return self.sessions_max * 15 // 16
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """Everything that decides one run.
+    """The complete input of one simulated run: the cluster's limits, the workload, the faults and the optional phases.
 
-    upgrades_ms: when the next version of the ledger is deployed.
+    upgrades_ms: when each later version of the ledger is deployed.
     operator_edits: whether an operator repairs and forks documents.
     thaws: whether an operator thaws frozen documents.
-    erasures: whether an operator erases documents. Then logs are cut soon, too.
+    erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
     placement: events for the placement controller.
-    story: machines that join, leave or die.
-    gateway_partition: whether a gateway and a leader are cut off from each other after everything else is healed.
-    gathering: whether all clients gather at one gateway when the cluster has converged.
-    overload: whether a crowd asks a leader for too much then.
-    power_cut: whether a node without peers loses its power beside the cluster.
-    flooded: whether strangers take all files that a node may open then.
-    work_counted: whether it is counted then what nodes do for users who may cost them little.
-    splits_ms: when a shard is split.
+    story: a membership scenario, in which machines join, leave or die.
+    gateway_partition: whether a gateway is partitioned from a leader after all other faults are healed.
+    gathering: whether all clients move to one gateway after convergence.
+    overload: whether clients overload a leader after convergence.
+    power_cut: whether a separate single-node cluster loses power.
+    flooded: whether a connection flood exhausts a node's file descriptors after convergence.
+    work_counted: whether the work that requests cause is counted after convergence.
+    splits_ms: when shards are split.
     crowd: thousands of viewers of one document.
-    archive: how the cluster ships its logs to an object store, and how that fails.
-    history_ms: how old commands get at least before nodes delete them.
-    authored: an author's chaos test. Its actors are the clients then.
-    sites: whether nodes do ordinary things at unusual moments (`chaos.sim.buggify`).
-    newest_code_ms: when a cluster with code of release 0.2 gets the first newer one (`chaos.sim.older_code`).
-    bounds: constants of the product that are tiny.
-    rollouts: new code that comes step by step, and is rolled back (`chaos.sim.rollouts`).
-    disasters: losses that only an operator can repair. Such a run has its own workload (`chaos.sim.disasters`).
-    privacy: episodes that run in two worlds with other secrets. They are the only workload then (`chaos.sim.privacy`).
+    archive: the archive's configuration and the faults of its object store.
+    history_ms: the minimum age at which nodes delete history.
+    authored: an author's chaos test, whose actors are then the clients.
+    sites: whether BUGGIFY sites are enabled (`chaos.sim.buggify`).
+    newest_code_ms: when a cluster with code from release 0.2 gets its first newer bundle (`chaos.sim.older_code`).
+    bounds: the production constants that are shrunk.
+    rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
+    disasters: failures that only an operator can repair. Such a run has its own workload (`chaos.sim.disasters`).
+    privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
     """
 
     seed: int
@@ -249,7 +252,7 @@ class Scenario:
 
     @property
     def nodes(self) -> int:
-        """How many nodes the run has, with those that join later."""
+        """The number of nodes in the run, including those that join later."""
         if self.disasters is not None:
             return self.limits.nodes + SPARES
         return self.limits.nodes + (NODES_JOINING[self.story.story] if self.story is not None else 0)
@@ -268,7 +271,7 @@ class Scenario:
 
     @property
     def lasts_ms(self) -> float:
-        """How long faults and client operations go on."""
+        """The duration of faults and client operations."""
         return SAFETY_MS * (self.story.phases if self.story is not None else 1)
 
 
@@ -334,7 +337,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         scenario = replace(scenario, history_ms=source.choice((100.0, 1_000.0, 4_000.0)))
     source = streams.named("older code")
     if source.random() < OLDER_CODE_SHARE:
-        known = tuple(work for work in scenario.work if work.space != "kiosk")  # its questions can have ends of format 3
+        known = tuple(work for work in scenario.work if work.space != "kiosk")  # its asks may end in ways that need format 3
         scenario = replace(scenario, newest_code_ms=source.uniform(50.0, SAFETY_MS * 0.8), work=known)
     elif theme is not Theme.LEASES:
         share = UPLOADS if archive is None else ARCHIVED_UPLOADS
@@ -348,7 +351,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     scenario = replace(scenario, power_cut=streams.named("power cuts/whether").random() < CUT_OFF)
     scenario = replace(scenario, flooded=streams.named("connection flood/whether").random() < FLOODED)
     scenario = replace(scenario, work_counted=streams.named("counted work/whether").random() < COUNTED)
-    if not scenario.power_cut:  # no time passes for that node, so what waits for room would wait for ever
+    if not scenario.power_cut:  # time does not advance on that node, so deferred work would never run
         scenario = replace(scenario, bounds=draw_bounds(streams))
     if theme is not Theme.LEASES and scenario.newest_code_ms is None:  # code of release 0.2 has no flows
         flows = ErrandWork(streams.named("errand documents"), clients).draw_errands()
@@ -356,7 +359,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
     if theme is not Theme.LEASES:
         used = {(work.space, work.key) for work in scenario.work} | set(uploading.ALBUMS if scenario.uploads else ())
-        if operator_edits:  # the operator expects a certain position of a clock, and an upgrade would take one
+        if operator_edits:  # the operator expects an exact position, which an upgrade would advance
             used = {name for name in used if name[0] != CLOCK}
         scenario = replace(_with_greed(scenario, streams), rollouts=draw_rollouts(streams, used))
     if scenario.uploads:
@@ -366,10 +369,10 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
 
 
 def draw_authored(seed: int, plan: AuthoredPlan) -> Scenario:
-    """Draw the scenario of a seed for an author's test. It has the usual faults, and nothing that only tests Moot itself.
+    """Generate a seed's scenario for an author's test, with the usual faults but none that only test Moot itself.
 
-    Documents remember as many sessions as in a real cluster: if they forgot one too early, their answers would be wrong. No
-    clock is hours ahead: what is due after such a time would not ring within the run.
+    Session tables have their production size, because an early eviction would distort the test's responses. No clock is hours
+    ahead, because alarms that were set at such a time would not fire within the run.
     """
     streams, actors = Streams(seed), len(plan.declaration.actors)
     theme = _theme(streams.named("theme").random())
@@ -388,7 +391,10 @@ def resized(limits: Limits, nodes: int) -> Limits:
 
 
 def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
-    """Add a story: only the placement controller moves replicas, and faults and writes go on as long as the story does."""
+    """Add a membership scenario.
+
+    Only the placement controller then moves replicas, and faults and writes last until it ends.
+    """
     if story.story is Story.DEPLOY:
         story = replace(story, phases=DEPLOY_PHASES)
     names = node_names(scenario.limits.nodes)
@@ -398,7 +404,7 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
         drawn = draw_faults(Streams(scenario.seed + (phase << 64)), names, scenario.clients, Theme.MIXED, steady=steady)
         found += [fault for fault in shifted(drawn, phase * SAFETY_MS) if not isinstance(fault, COSTLY)]
     work = (*scenario.work, *steady_work(scenario.clients, SAFETY_MS * story.phases))
-    if story.story is Story.DEPLOY:  # it deploys by itself, and bounds how long patient clients wait for answers
+    if story.story is Story.DEPLOY:  # this scenario makes its own deployments, and bounds the latency of patient clients
         work = steady_work(scenario.clients, SAFETY_MS * story.phases)
         limits = replace(scenario.limits, election_timeout_ms=1_000.0, lease_reads=False, operation_timeout_ms=PATIENT_MS)
         limits = replace(limits, sessions_max=Settings().sessions_max)
@@ -421,7 +427,7 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
 
 
 def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
-    """In some seeds, add users whose messages take long."""
+    """In some seeds, add users that send expensive messages."""
     clients = scenario.clients + greed.CROWD
     dear = greed.GreedyWork(streams.named("greed"), clients).draw_greed()
     if not dear:
@@ -431,7 +437,7 @@ def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
 
 
 def with_crowd(scenario: Scenario, crowd: CrowdPlan) -> Scenario:
-    """Add a crowd, and the writes that it sees."""
+    """Add thousands of viewers of one document, and the writes that they see."""
     shown = CrowdWork(Streams(scenario.seed).named("crowd/work"), scenario.clients).draw_shown()
     return replace(scenario, crowd=crowd, work=tuple(sorted((*scenario.work, *shown), key=lambda each: each.at_ms)))
 
@@ -467,24 +473,24 @@ def _is_leader_cut(fault: Fault) -> TypeGuard[LeaderCut]:
 
 
 def _pause_around(cut: LeaderCut) -> tuple[float, float]:
-    """The time around a cut in which nothing is written: (from, until).
+    """The period without writes around a leader partition, as (from, until).
 
-    A leader that appends nothing is known only by its heartbeats, and a voter that is cut off from it misses no entry. So that
-    voter can win an election at once.
+    A leader that appends nothing is visible only through its heartbeats, and a voter that is partitioned from it misses no
+    entry. That voter can therefore win an election immediately.
     """
     lasts_ms = (cut.last_ms or QUIET_AFTER_MS) if cut.partly else 0.0
     return cut.start_ms - QUIET_BEFORE_MS, cut.start_ms + lasts_ms + 10.0
 
 
 def deafens(fault: Fault) -> bool:
-    """Whether a fault keeps the leader from hearing anything, also of its successor."""
+    """Whether a fault blocks all messages to the leader, including those from its successor."""
     return isinstance(fault, LeaderCut) and fault.way == "inward"
 
 
 def draw_errands(streams: Streams, limits: Limits, deafened_ms: list[float]) -> tuple[Errand, ...]:
-    """Draw the operator's tasks: leadership transfers in some seeds, and moves where a node without a replica exists.
+    """Generate the operator's tasks: leadership transfers in some seeds, and moves if there is a spare node.
 
-    deafened_ms: when leaders stop hearing others. Shortly before that their leadership is transferred.
+    deafened_ms: when leaders stop receiving messages. Their leadership is transferred shortly before.
     """
     source = streams.named("operator/errands")
     found: list[Errand] = []

@@ -1,7 +1,7 @@
-"""The secrets of a simulated machine, and what a node proves with them. Only the story `stolen-node` has them.
+"""Simulated cluster secrets and node authentication. Only the `stolen-node` scenario uses them.
 
-A text stands for all secrets of a cluster, and a digest of a name for the key of a node. So there is no TLS: a connection opens
-if both ends believe what the other proves, and gossip is heard if both have the same secrets.
+One string stands for all secrets of a cluster, and the hash of a node's name stands for its key. There is no TLS: a connection
+opens if both ends accept each other's credentials, and gossip is accepted if both have the same secrets.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def fingerprint_of(text: str) -> str:
 
 @dataclass(slots=True)
 class SimulatedSecrets:
-    """An `OwnSecrets`. It is on the disk of its node, and lasts when the process ends."""
+    """A simulated node's copy of the cluster secrets. It implements `OwnSecrets` and survives process restarts."""
 
     node: str
     number: int = 0
@@ -35,12 +35,11 @@ class SimulatedSecrets:
     made: SimulatedSecrets | None = None
 
     def proof(self, cluster_id: str, judged_by: SimulatedSecrets) -> Proof:
-        """What the node shows to another one."""
+        """The credentials that this node presents, as seen by the node with the secrets `judged_by`."""
         return Proof(node_uri(cluster_id, self.node), key_of(self.node), self.text == judged_by.text)
 
     def believes(self, other: SimulatedSecrets, access: Access) -> bool:
-        """Whether another node proves to be what it says, as in `cluster.transport.authentication`. access: what this node
-        knows."""
+        """Whether another node authenticates, as in `cluster.transport.authentication`. access: this node's access metadata."""
         known = access.node(other.node)
         return other.proof("", self).counts(known.key if known is not None else b"")
 

@@ -1,4 +1,4 @@
-"""Makes a failing scenario small: fewer faults, less work, fewer clients, shorter faults, while the same checker complains.
+"""Minimizes a failing scenario: fewer faults, operations and clients, and shorter faults, while the same checker fails.
 
 This is delta debugging (Zeller and Hildebrandt, 2002) over lists. It works because faults and operations are values, and
 because removing one leaves the random numbers of all others unchanged.
@@ -23,7 +23,7 @@ RUNS_MAX = 400
 
 @dataclass(slots=True)
 class Shrunk:
-    """The smallest failing scenario so far, its outcome, and the number of runs."""
+    """The result of shrinking: the smallest failing scenario found so far, its outcome, and the number of runs used."""
 
     scenario: Scenario
     outcome: Outcome
@@ -31,7 +31,7 @@ class Shrunk:
 
 
 class Shrinker:
-    """Tries smaller scenarios and keeps those that fail in the same way."""
+    """A delta debugger that minimizes a failing scenario by keeping each smaller variant that fails the same checker."""
 
     def __init__(self, scenario: Scenario, runs_max: int = RUNS_MAX, on_run: Callable[[Scenario], None] | None = None) -> None:
         """Raises ValueError if the scenario does not fail."""
@@ -41,7 +41,7 @@ class Shrinker:
         self.best = Shrunk(scenario, outcome, 1)
         self._runs_max = runs_max
         self._passed: list[Scenario] = []
-        """Candidates that did not fail. Each round comes to many of them again."""
+        """Candidates that did not fail, cached because each round generates many of them again."""
         self._on_run = on_run
 
     def shrink(self) -> Shrunk:
@@ -103,7 +103,7 @@ class Shrinker:
         return sum(map(len, events)) * 1_000 + len(scenario.work) + len(steps)
 
     def _fails(self, candidate: Scenario) -> bool:
-        """Run a candidate. Keep it if the same checker complains."""
+        """Run a candidate, and keep it if the same checker fails."""
         if self.best.runs >= self._runs_max or candidate in self._passed:
             return False
         self.best.runs += 1

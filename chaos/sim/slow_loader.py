@@ -1,5 +1,6 @@
-"""A node's loader whose analysis of code takes time: see `cluster.core.deploy.analyses`. The delays are drawn, so code becomes
-ready before and after everything else that happens.
+"""A code loader whose analysis takes simulated time (see `cluster.core.deploy.analyses`).
+
+The delays are random, so code becomes ready in every possible order relative to other events.
 """
 
 from __future__ import annotations
@@ -16,14 +17,16 @@ if TYPE_CHECKING:
 
 DELAYS_MS = (0.0, 5.0, 50.0, 500.0)
 LONG_MS = (0.0, 500.0, 2_000.0)
-"""The same for code that an engine runs."""
+"""The maximum delays for code that an engine runs."""
 DEPLOYED_MS = 1_500.0
-"""How long all code takes in the story DEPLOY, so that a node that comes back lacks some for a while."""
+"""The fixed delay in the scenario DEPLOY, so that a restarted node is missing some code for a while."""
 
 
 class SlowLoader(AnalysedLoader):
-    """One life of a process. runs: whether the process does something. Checkers that look at its documents from outside do not
-    wait for code, and neither do authors' tests.
+    """A code loader for one simulated node process, which makes each bundle available only after a random analysis delay.
+
+    runs: whether the process itself is executing. Checkers that inspect its documents load code immediately, as do authors'
+    tests.
     """
 
     def __init__(self, loader: BundleLoader, node: SimulatedNode) -> None:
@@ -39,7 +42,7 @@ class SlowLoader(AnalysedLoader):
         return super().load(bundle) if waits else self._loader.load(bundle)
 
     def begin(self) -> None:
-        """Analyse what is wanted since the last call. Call it after each turn."""
+        """Start the analyses that were requested since the last call. Call this after each turn."""
         story = self._node.world.scenario.story
         for code_hash, bundle in self.take_wanted().items():
             delays_ms = LONG_MS if self._node.world.late_deployment.is_native(bundle) else DELAYS_MS

@@ -1,7 +1,7 @@
-"""An owner changes the limits of a space while faults happen, so commands that ran before may not run now.
+"""Changes the limits of a space during faults, so that a command that succeeded earlier may now exceed them.
 
-All replicas must run a command under the limits that counted when it was logged, also when they run it again after a crash: the
-checkers of replicas see to that. In the end, limits must count as soon as all nodes know them.
+Every replica must run a command under the limits that applied when it was logged, even when it replays the command after a
+crash. The replica checkers verify that. After convergence, a new limit must be enforced as soon as all nodes know it.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 
 CHANGES: Final = 6
 STEPS: Final = (4, 8, 16, None)
-"""Some messages to a random document need more than the first three."""
+"""The step limits to choose from. Some messages to a random document exceed the first three."""
 BYTES: Final = (64, 256, None)
 ANSWERED_MS: Final = 20_000.0
 NOTICED_MS: Final = 2_000.0
-"""After a change, all nodes know of it within this time."""
+"""The time within which all nodes learn of a change."""
 SPACE, KEY = "counter", "limited"
 
 
 class SpaceSettings(Observer):
-    """Changes settings in runs that have random documents."""
+    """A simulated space owner that changes limits during faults and checks their enforcement, in runs with random documents."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -50,7 +50,7 @@ class SpaceSettings(Observer):
         self.world.operate("configure", Kind.SEND, request, answered)  # type: ignore[arg-type]
 
     def count(self) -> None:
-        """Set a limit that no message keeps, and take it back. Raises Violation if it does not count."""
+        """Set a limit that every message exceeds, then remove it. Raises Violation if either change has no effect."""
         self._ask(Kind.CREATE, "")
         for steps_max in (1, None):
             replies: list[Reply] = []
@@ -65,7 +65,7 @@ class SpaceSettings(Observer):
         self.world.marks["limits_counted"] += 1
 
     def _ask(self, kind: Kind, channel: str) -> str:
-        """The reason why an operation was refused; empty if it was not."""
+        """Run an operation and return its error reason, or an empty string on success."""
         replies: list[Reply] = []
         operation = Operation(0, kind.value, SPACE, KEY, "owner@sim", channel, b"{}", self._source.randbytes(16))
         UnaryCall(self.world, self._source, operation, replies.append).start()

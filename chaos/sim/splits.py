@@ -1,8 +1,8 @@
-"""An operator who splits shards while faults happen, also shards that were just split.
+"""An operator that splits shards during faults, including shards that were just split.
 
-The shard and the place are chosen when the split begins, mostly so that documents end up on both sides.
+The shard and the split point are chosen when the split begins, usually so that both halves get documents.
 
-`shard_map` is the true map, according to the committed entries of the shards. Checkers use it to find the shard of a document.
+`shard_map` is the authoritative map, derived from the shards' committed entries. Checkers use it to find a document's shard.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _WHO = str(Principal("operator", "moot"))
 
 
 class Splits(Observer):
-    """Splits the shards of one run."""
+    """A simulated operator that splits shards, and tracks the authoritative shard map for the checkers."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -45,7 +45,7 @@ class Splits(Observer):
             self.world.after(at_ms, "call", self._split)
 
     def unfinished(self) -> list[str]:
-        """Splits that are not answered, not carried out, or not known to every node."""
+        """Splits that are not yet acknowledged, executed, or known to every node."""
         if self._waiting:
             return [f"{self._waiting} splits are asked for and not answered"]
         for node in self.world.running():
@@ -57,7 +57,7 @@ class Splits(Observer):
         return []
 
     def committed(self, shard: ShardId, index: int, entry: SplitEntry) -> None:
-        """An entry that splits a shard is committed. A repeated one changes nothing."""
+        """Update the shard map for a committed split entry. A duplicate changes nothing."""
         split = entry.split
         if self.shard_map.get(split.child) is None:
             state = apply_split(self.shard_map.state, split, LogIndex(index), _voters(entry.configuration))
@@ -77,7 +77,7 @@ class Splits(Observer):
         UnaryCall(self.world, self._source, operation, self._answered).start()
 
     def _answered(self, reply: Reply) -> None:
-        """The split is planned. Or it was refused, because the shard was split meanwhile or is being split."""
+        """Handle the response: the split is either scheduled, or rejected because of another split of the same shard."""
         self._waiting -= 1
 
 

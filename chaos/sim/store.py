@@ -1,7 +1,8 @@
-"""An object store that fails, and what a node does with the objects that its pump ships.
+"""A simulated object store with injected faults, and the transfers between it and the node cores.
 
-The store is away, slow or busy. It takes an object and the answer is lost. It says that a name is taken, and has nothing under
-it. But it never changes or loses what it has said to have. Nodes use their real client (`cluster.node.object_store`).
+The store can be unavailable, slow or throttled. It can store an object and lose the response, or report a conflict for a name
+that does not exist. It never changes or loses an acknowledged object. Nodes use their real client
+(`cluster.node.object_store`).
 """
 
 from __future__ import annotations
@@ -29,19 +30,24 @@ if TYPE_CHECKING:
 ARCHIVES = 0.2
 """Share of seeds in which the cluster has an archive."""
 RESTORED = 0.5
-"""Share of these in which a new cluster begins with it at the end."""
+"""Share of those that end with a restore into a new cluster."""
 OUTLIVED = 0.5
-"""Share of these in which the last machine goes on alone before."""
+"""Share of those in which the last machine is first recovered from quorum loss."""
 LATE = 0.1
-"""Share of these in which it was off since the faults ended, and gets from the archive what it missed."""
+"""Share of those in which that machine was down since the faults ended, and catches up from the archive."""
 
 
 @dataclass(frozen=True, slots=True)
 class ArchivePlan:
-    """config: as the nodes have it. request_ms: how long a request takes on average. troubled: share of requests that fail in
-    some way. away_ms: when the store does not answer at all, as (from, until) within the safety phase. restored: whether
-    a new cluster begins with the archive at the end. outlived: whether one machine goes on alone before that.
-    late: whether that one was off since the faults ended.
+    """The archive configuration of one run, the faults of its object store, and how the run ends.
+
+    config: the nodes' archive settings.
+    request_ms: the average latency of a request.
+    troubled: the share of requests that fail.
+    away_ms: the store's outages, as (from, until) within the safety phase.
+    restored: whether a new cluster is restored from the archive at the end.
+    outlived: whether one machine is recovered from quorum loss before the restore.
+    late: whether that machine was down since the faults ended.
     """
 
     config: ArchiveConfig
@@ -54,7 +60,7 @@ class ArchivePlan:
 
     @property
     def recovers(self) -> bool:
-        """Whether shards are recovered without a majority."""
+        """Whether shards are recovered from quorum loss."""
         return self.restored and self.outlived
 
 
@@ -82,18 +88,19 @@ def draw_archive(streams: Streams) -> ArchivePlan | None:
 
 
 class Refused(Exception):
-    """Stands for the errors of the library that talks to a store."""
+    """A failed request to the simulated object store. It stands in for the errors of the real client library."""
 
 
 class NameTaken(Refused):
-    """The store says that there is an object of this name."""
+    """The error with which the simulated object store reports that an object name already exists."""
 
 
 class Bucket:
-    """The store itself, with those methods of the library's client that Moot uses.
+    """An in-memory object store with injected faults. It implements the methods of the client library that Moot uses.
 
-    objects: name and bytes of each object. keys: what nodes encrypt them with. rejects_until_ms: by the prefix of
-    their names, until when it takes no uploads.
+    objects: the contents of each object, by name.
+    keys: the keys with which nodes encrypt objects.
+    rejects_until_ms: by name prefix, the time until which uploads are rejected.
     """
 
     def __init__(self, world: World) -> None:
@@ -135,11 +142,11 @@ class Bucket:
         return bytes(self.get(path).bytes()[start : start + length])
 
     def list(self, folder: str, chunk_size: int) -> Iterable[list[dict[str, str]]]:
-        """The names of all objects in a folder and those below it."""
+        """The names of all objects under a prefix."""
         return [[{"path": path} for path in self.objects if path.startswith(f"{folder}/")]]
 
     def list_with_delimiter(self, folder: str) -> dict[str, Iterable[str]]:
-        """The folders in a folder."""
+        """The common prefixes directly under a prefix."""
         start = folder.rstrip("/") + "/"
         below = [path.removeprefix(start).partition("/") for path in self.objects if path.startswith(start)]
         return {"common_prefixes": sorted({start + name for name, slash, _ in below if slash})}
@@ -149,7 +156,7 @@ class Bucket:
         self.objects.pop(path, None)
 
     def _trouble(self) -> str:
-        """What goes wrong with a request. Empty if nothing does."""
+        """The fault to inject into a request, or an empty string."""
         if self.healed or self._plan is None:
             return ""
         at_ms = self._world.now_ms - self._world.began_ms
@@ -159,7 +166,7 @@ class Bucket:
 
 
 class SimulatedStore(ObjectStore):
-    """The real client, with a bucket in place of the library's."""
+    """The real object store client, connected to an in-memory `Bucket` instead of a remote service."""
 
     def __init__(self, bucket: Bucket) -> None:
         self._url = "sim://"
@@ -171,7 +178,10 @@ class SimulatedStore(ObjectStore):
 
 
 class Archiving:
-    """What the nodes of a run do with what their pumps ship, as `cluster.node.archiving` does it from a thread."""
+    """The simulated archive I/O of all nodes: it performs the uploads and downloads that their node cores request.
+
+    It replaces the thread in `cluster.node.archiving`.
+    """
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -181,11 +191,11 @@ class Archiving:
         self.store = SimulatedStore(self.bucket)
 
     def heal(self) -> None:
-        """From now on every request is answered at once, and does what it should."""
+        """End the store's faults, so that all further requests succeed quickly."""
         self.bucket.healed = True
 
     def begin(self, node: SimulatedNode) -> None:
-        """Store what the pump of a node has shipped in its last turn."""
+        """Start the uploads and downloads that a node core requested in its last turn."""
         assert self._plan is not None
         assert node.core.archiver is not None, "only nodes with an archive ship anything"
         store = self.store_of(node)
@@ -197,7 +207,7 @@ class Archiving:
             _shelve_nothing(node.core.archiver)
 
     def store_of(self, node: SimulatedNode) -> ObjectStore:
-        """The folder to which the process of a node ships."""
+        """The store to which a node's process archives."""
         return self.store
 
     def _takes_ms(self) -> float:
@@ -205,9 +215,7 @@ class Archiving:
         return 1.0 if self.bucket.healed else self._source.expovariate(1.0 / self._plan.request_ms)
 
     def shelved(self) -> list[str]:
-        """The documents that are still shelved after everything was healed. Somebody uses them, so that they come back and the
-        checkers see them.
-        """
+        """The documents that are still offloaded after healing. Also requests them, so that the checkers can inspect them."""
         found = []
         for node in self._world.running() if self._plan is not None else ():
             for shard, replica in node.core.replicas.items():
@@ -220,7 +228,7 @@ class Archiving:
         return found
 
     def store_at_once(self, archiver: Archiver, now_ms: float, *, takes: bool) -> None:
-        """Store what a lone node has shipped in its last turn. takes: whether it belongs to the cluster of the run."""
+        """Perform a `LoneNode`'s transfers immediately. takes: whether it belongs to the run's cluster, and so may upload."""
         for upload in archiver.take_uploads() if takes else ():
             _answer(archiver.uploads, upload.name, self.store.create(upload.name, upload.encode()), now_ms)
         for download in archiver.take_downloads():
@@ -228,7 +236,7 @@ class Archiving:
         _shelve_nothing(archiver)
 
     def _create(self, node: SimulatedNode, life: int, store: ObjectStore, name: str, body: bytes) -> None:
-        """A request reaches the store, whether or not the node still lives. An answer to a process that has died is lost."""
+        """Perform an upload, even if the node has crashed since. The response to a dead process is lost."""
         outcome: Created | Unavailable
         try:
             outcome = store.create(name, body)
@@ -238,14 +246,14 @@ class Archiving:
             node.ask(lambda core, now_ms: _answer(core.archiver.uploads, name, outcome, now_ms))  # type: ignore[union-attr]
 
     def _read(self, node: SimulatedNode, life: int, store: ObjectStore, download: Download) -> None:
-        """The same for an object that is wanted."""
+        """Perform a download. The response to a dead process is lost."""
         content = _content(download, store)
         if life == node.lives:
             node.ask(lambda core, now_ms: core.archiver.downloads.answered(download, content, now_ms))  # type: ignore[union-attr]
 
 
 def _content(download: Download, store: ObjectStore) -> object:
-    """What a node gets that ships to `store`."""
+    """The content or error that a download returns to a node that archives to `store`."""
     try:
         return download.read(store if download.cluster is None else store.of(download.cluster))
     except (Unavailable, ArchiveDamaged) as error:
@@ -256,11 +264,11 @@ def _is_shelved(replica: ShardReplica, name: tuple[str, str]) -> bool:
     try:
         return replica.cache.is_shelved(*name)
     except StorageDamaged:
-        return False  # rot that has not been read before
+        return False  # latent corruption that the node has not read yet
 
 
 def _shelve_nothing(archiver: Archiver) -> None:
-    """From now on all records are too small."""
+    """Disable offloading by raising the minimum checkpoint size."""
     archiver._packer._bytes_min = 1 << 60
 
 

@@ -1,11 +1,11 @@
-"""An operator who thaws documents that froze because no majority agreed, with the steps of `moot doc thaw`.
+"""An operator that thaws documents that froze because no majority agreed, using the steps of `moot doc thaw`.
 
-Some time after a document froze, the operator reads its record on every node that answers and picks one at random. It orders
-that record for all replicas, in an epoch above all that were read. The order has no idempotency key and is sent until it is
-answered. After a refusal the operator starts again, because a node that answered may have known less than others. Some orders
-are sent once more after they succeeded.
+Some time after a document freezes, the operator reads its checkpoint on every responsive node and picks one at random. It
+imposes that checkpoint on all replicas, in an epoch above all that it read. The request has no idempotency key and is retried
+until it gets a response. After a rejection the operator starts over, because it may have read from a stale node. Some requests
+are sent again after they succeed.
 
-`divergence` reads the effect of an order from the log, because its answer may be lost.
+`divergence` reads the effect of a thaw from the log, because its response may be lost.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ LOOKS_MS = (5.0, 1_500.0)
 """How long a document stays frozen before the operator acts."""
 AGAIN_MS = 60.0
 LATE = 0.5
-"""Share of orders that are sent again after they succeeded."""
+"""Share of thaws that are sent again after they succeed."""
 _WHO = str(Principal("thawer", "sim"))
 
 
 class Thaws:
-    """Thaws the documents of one run, if the scenario says so."""
+    """A simulated operator that thaws documents that froze after a divergence, if the scenario enables it."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -43,7 +43,7 @@ class Thaws:
         self._busy: set[str] = set()
 
     def froze(self, space: str, key: str) -> None:
-        """A document was frozen because its replicas differ."""
+        """Schedule a thaw for a document that froze because its replicas differ."""
         if self._world.scenario.thaws and key not in self._busy:
             self._busy.add(key)
             client = self._source.randrange(len(self._world.clients))
@@ -63,7 +63,7 @@ class Thaws:
             self._again(space, key)
             return
         if not any(decode_record(record).frozen for _, record in found.values()):
-            self._busy.discard(key)  # the nodes that had not heard of the freeze have become a majority
+            self._busy.discard(key)  # the nodes that did not know of the freeze have become a majority
             return
         chosen = self._source.choice(sorted(found))
         epoch = 1 + max(epoch for epoch, _ in found.values())
@@ -73,7 +73,7 @@ class Thaws:
         self._send(space, key, order, epoch, decode_record(record).index + 1)
 
     def _ask(self, space: str, key: str) -> dict[str, tuple[int, bytes]]:
-        """The document's epoch and record on each node that answers and has it."""
+        """The document's epoch and checkpoint on each responsive node that has it."""
         found = {}
         for node in self._world.nodes.values():
             shard = node.core.router.shard_of(space, key) if node.answers else None
@@ -89,7 +89,7 @@ class Thaws:
         return found
 
     def _again(self, space: str, key: str) -> None:
-        """Try again later. A command to the document shows a leader that missed it that the other replicas are frozen."""
+        """Retry later. First send a command, which shows a leader that missed the freeze that the other replicas are frozen."""
         self._world.divergences.touch_one(key)
         self._world.after(AGAIN_MS * self._source.uniform(0.5, 1.5), "call", self._try, space, key)
 

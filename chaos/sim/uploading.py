@@ -1,7 +1,7 @@
-"""Clients that upload large files, hang them in albums, look at them, copy the albums, and take some files down again.
+"""Clients that upload large files, attach them to `album` documents, read them, copy the albums, and remove some files.
 
-Each file has a client of its own, which does one thing after the other. So it knows at every time whether the file must be
-readable, and the checker is told (`chaos.checkers.files`).
+Each file has its own sequential client, which therefore always knows whether the file must be readable. `chaos.checkers.files`
+checks the files on the disks.
 """
 
 from __future__ import annotations
@@ -36,23 +36,23 @@ ALBUMS: Final = tuple((SPACE, f"wall{number}") for number in range(3))
 SIZES: Final = (BLOB_BYTES_MAX + 1, 4 * BLOB_BYTES_MAX)
 LARGE_SIZES: Final = (4 * BLOB_BYTES_MAX, 24 * BLOB_BYTES_MAX)
 LARGE: Final = 0.1
-"""Share of the files with so many parts that faults meet most of their uploads and copies."""
+"""Share of files with so many chunks that faults hit most of their uploads and copies."""
 PAUSE_MS: Final = (0.0, SAFETY_MS / 5)
 LOOKS: Final = 3
 COPIED: Final = 0.3
 TAKEN_DOWN: Final = 0.6
 HASTY: Final = 0.5
-"""Share of the clients that do not wait until their file is safe before they hang it."""
+"""Share of clients that attach their file without waiting for it to be durable."""
 LATE: Final = frozenset(("UNKNOWN_DOCUMENT", "UNKNOWN_SPACE", "UNKNOWN_BLOB"))
-"""What a leader says that is cut off and does not know the document yet."""
+"""Errors from a partitioned leader that does not know the document yet."""
 AGAIN_MS: Final = 20.0
 PATIENCE_MS: Final = 5_000.0
-"""How long one call for a copy is repeated."""
+"""How long one request to copy an album is retried."""
 _WHO: Final = str(Principal("painter", "sim"))
 
 
 class Uploading(Observer):
-    """Of one run, if the scenario says so."""
+    """A workload that uploads, reads, copies and removes large files, if the scenario enables it."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -60,7 +60,7 @@ class Uploading(Observer):
         self._source = world.streams.named("uploading")
         self._open = 0
         self.hashes: list[str] = []
-        """Of all files."""
+        """The hashes of all uploaded files."""
 
     def begin(self) -> None:
         for number in range(FILES):
@@ -72,14 +72,14 @@ class Uploading(Observer):
             self._later(partial(self._upload, key, f"picture{number}", data))
 
     def unfinished(self) -> list[str]:
-        """Whether somebody still has something to do."""
+        """Files whose clients have not finished."""
         return [f"{self._open} files are still on their way"] if self._open else []
 
     def _later(self, step: Callable[[], None]) -> None:
         self.world.after(self._source.uniform(*PAUSE_MS), "call", step)
 
     def _ask(self, operation: Operation, then: Callable[[Reply], None], lost: Callable[[], None]) -> None:
-        """Send an operation until it is answered. lost: called if the upload is over."""
+        """Retry an operation until it gets a response. lost: called if the cluster has lost the upload."""
 
         def start() -> None:
             UnaryCall(self.world, self._source, msgspec.structs.replace(operation), answered).start()
@@ -136,7 +136,7 @@ class Uploading(Observer):
         self._ask(self._operation(Kind.SEND, key, "hang", payload), hung, partial(self._upload, key, name, data))
 
     def _look(self, key: str, name: str, data: bytes, times: int, then: Callable[[], None]) -> None:
-        """Read parts of the file. It must be there as long as nobody has taken it down."""
+        """Read chunks of the file, which must exist until it is removed."""
         hash, number = hashlib.sha256(data).hexdigest(), self._source.randrange(part_count(len(data)))
 
         def seen(reply: Reply) -> None:
@@ -148,7 +148,7 @@ class Uploading(Observer):
         self._ask(self._operation(Kind.READ, key, f"{hash}/{number + 1}"), seen, _never)
 
     def _copy(self, key: str, name: str, data: bytes) -> None:
-        """Make another album that begins like this one, and look at the file there."""
+        """Fork the album, and read the file from the fork."""
         record = self._record(key)
         if record is None or not record.runs or hashlib.sha256(data).hexdigest().encode() not in record.state:
             self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
@@ -166,8 +166,8 @@ class Uploading(Observer):
             if reason == OutcomeUnknown.reason and len(self.world.running()) == len(self.world.nodes):
                 ask()
             elif reason in (FileGone.reason, OutcomeUnknown.reason):
-                # Another picture was taken down meanwhile. Nobody can say that its file is gone while a node that may have it
-                # is lost or stays faulty. If one is lost that the album still has, this never ends.
+                # Another picture was removed in the meantime. The cluster cannot confirm that its file is gone while a node
+                # that may have it is lost or faulty. If the album still references a lost file, this retries indefinitely.
                 self.world.after(AGAIN_MS, "call", self._copy, key, name, data)
             elif reply.failure is not None and reason != "DOCUMENT_EXISTS":
                 raise Violation("files", f"{key} was not copied: {reason} {reply.failure.message}")
@@ -178,7 +178,7 @@ class Uploading(Observer):
         ask()
 
     def _record(self, key: str) -> DocumentCheckpoint | None:
-        """The album as its leader has it."""
+        """The album's checkpoint at its leader."""
         for node in self.world.running():
             replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
             if replica is not None and replica.serves:

@@ -1,7 +1,7 @@
-"""Clients that watch pages of all documents through a whole run, while their streams break, and the documents get new code.
+"""Clients that watch aggregates and index pages throughout a run, while their streams break and the documents are upgraded.
 
-They open pages and leave them, and ask for longer ones. When everything has come to rest, nothing changes in the pages for
-longer than leaders keep what nobody asks for. Then somebody writes once more, and all pages must follow.
+They open, close and resize pages. After convergence, the pages stay unchanged for longer than leaders keep unused totals. One
+more write follows, and all pages must reflect it.
 """
 
 from __future__ import annotations
@@ -29,19 +29,19 @@ if TYPE_CHECKING:
 
 WATCHERS = 3
 FIRST_NUMBER = 100
-"""The other clients have lower ones."""
+"""The first client number of the watchers. The workload's clients have lower numbers."""
 PACE_MS = 150.0
 DEPLOYS = 0.5
 """Share of these seeds in which the documents get new code."""
 QUIET_MS = 6_000.0
 """Longer than `totals.FORGOTTEN_AFTER` housekeepings, as `chaos.sim.bounds` sets it."""
 IDLE = 20
-"""Documents that come meanwhile, so that leaders have something to do."""
+"""The number of documents created during the quiet period, to keep the leaders active."""
 _QUESTIONS = ("Scores.ranked", "Scores.ranked", "Scores.own", "Scores")
 
 
 def newer(bundle: bytes) -> bytes:
-    """The same documents, which export one more field. So all rows change without a write."""
+    """The same bundle with one more exported field, so that all rows change without a write."""
     before = decode(bundle)
     ((path, source),) = before.files
     changed = source.replace(b"    owner: Principal\n\n", b"    owner: Principal\n    grade: int = 2\n\n", 1)
@@ -50,15 +50,15 @@ def newer(bundle: bytes) -> bytes:
 
 
 class Watcher(SessionClient):
-    """One of them. It has the session of any client."""
+    """A client session that randomly opens, resizes and closes watches of aggregates and index pages."""
 
     def __init__(self, world: World, number: int) -> None:
         super().__init__(world, number)
         self._pages: dict[int, LivePage] = {}
-        """By the number of the watch."""
+        """The open pages, by watch number."""
 
     def act(self) -> None:
-        """Do the next thing."""
+        """Perform one random action."""
         chance = self._source.random()
         if chance < 0.15 and self.stream is not None:
             self.lose_stream()
@@ -70,7 +70,7 @@ class Watcher(SessionClient):
             self.open_page(self._source.choice(_QUESTIONS))
 
     def open_page(self, name: str, asked: dict[str, Any] | None = None) -> None:
-        """Begin to watch. asked: the page, if it is a certain one."""
+        """Open a watch. asked: the page to request; random by default."""
         self._ticket += 1
         page = LivePage(self.name, self.principal, name, {0: asked or self._drawn()})
         self._pages[self._ticket] = page
@@ -105,13 +105,16 @@ class Watcher(SessionClient):
                 size = each.delta.credit_bytes
                 self.world.after(self.world.scenario.limits.consume_ms, "call", self._consume, each.watch, size)
             elif isinstance(each, Ended) and each.failure.reason == UnknownSpace.reason:
-                self.world.after(PACE_MS, "call", self.open_page, self._forget(each.watch).name)  # of a node that was wiped
+                self.world.after(PACE_MS, "call", self.open_page, self._forget(each.watch).name)  # the node was wiped
             else:
                 raise Violation("live pages", f"{self.name} cannot watch any more: {each}")
 
 
 class Watchers(Observer):
-    """Those of one run, if the seed has documents that are counted. bundle: the code of these."""
+    """The driver of the clients that watch aggregates and index pages, in seeds whose workload has an aggregate.
+
+    bundle: the code of the aggregated documents.
+    """
 
     def __init__(self, world: World, bundle: bytes) -> None:
         super().__init__(world)
@@ -141,8 +144,9 @@ class Watchers(Observer):
         self.world.marks["scores_upgraded"] += 1
 
     def rest_and_write(self) -> None:
-        """Let all pages rest while documents come that take no part, and then change or delete one that does. Some pages end
-        just before the last one.
+        """Leave the pages idle while unrelated documents are created, then change or delete a document that they include.
+
+        Some pages end just before the last document.
         """
         ranked: list[dict[str, Any]] = []
         with suppress(CodeMissing, StorageDamaged):  # then there are fewer pages

@@ -1,4 +1,4 @@
-"""Draws what clients do: pipelined sends, reads, watches, unary calls, and sometimes a deletion and a new creation."""
+"""Generates client operations: pipelined sends, reads, watches, unary calls, and occasional deletions and recreations."""
 
 from __future__ import annotations
 
@@ -17,44 +17,46 @@ HANDS_DEALT = 60
 NOTES_SHARE = 0.15
 """Share of seeds with a document that has cursors and events (`notes`)."""
 REMADE_SHARE = 0.3
-"""Share of the seeds with new code in which ledgers are deleted and created again while the code spreads."""
+"""Share of the seeds with upgrades in which ledgers are deleted and recreated while the code is being distributed."""
 REMADE = 12
-"""Such ledgers for each deployment."""
+"""The number of such ledgers per deployment."""
 SPREADING_MS = (15.0, 250.0, SAFETY_MS)
-"""Each of them is created again within one of these times after the deployment: while nodes tell each other that they have the
-code, while the other nodes learn of the decision, or once a leader may have to ask again.
+"""The time windows after a deployment in which these ledgers are recreated.
+
+They cover the time while nodes announce that they have the code, while the other nodes learn of the deployment, and when a
+leader may have to retry.
 """
 IDLE = 4
-"""Ledgers for each deployment that nobody uses until the code is there."""
+"""The number of ledgers per deployment that stay idle until the code has arrived."""
 MIRRORS_SHARE = 0.2
 """Share of seeds with documents that link to each other (`mirror`)."""
 PURSES_SHARE = 0.2
-"""Share of seeds with documents that send each other something (`purse`)."""
+"""Share of seeds with documents that send messages to each other (`purse`)."""
 TALLIES_SHARE = 0.2
-"""Share of seeds with documents that crowds add to (`article`)."""
+"""Share of seeds with documents that have tallies (`article`)."""
 SCORES_SHARE = 0.2
-"""Share of seeds with documents that are counted (`score`)."""
+"""Share of seeds with documents that export to an aggregate (`score`)."""
 TILLS_SHARE = 0.2
-"""Share of seeds with documents whose space pays for what they do (`till`)."""
+"""Share of seeds with documents whose space has a prepaid balance (`till`)."""
 ERRANDS_SHARE = 0.2
-"""Share of seeds with documents whose functions wait (`errand`)."""
+"""Share of seeds with documents that run flows (`errand`)."""
 REMAINS_SHARE = 0.15
 """Share of seeds with documents in WebAssembly (`chaos.sim.remains`)."""
 LOBBY_SHARE = 0.2
-"""Share of seeds with a document that is told who watches it (`lobby`)."""
+"""Share of seeds with a document that is notified of its viewers' connections (`lobby`)."""
 KIOSKS_SHARE = 0.2
-"""Share of seeds with documents whose questions functions answer (`kiosk`)."""
+"""Share of seeds with documents whose asks worker functions answer (`kiosk`)."""
 LONE_ALARMS_SHARE = 0.15
 LONE_ALARMS = 6
 
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """One operation of a client.
+    """One scheduled client operation in a simulated workload.
 
-    kind: of the operation, also WATCH, UNWATCH and PRESENT.
-    unary: a call with an idempotency key, outside of the client's session.
-    keyless: a unary call without a key. It is tried only once.
+    kind: the kind of operation, including WATCH, UNWATCH and PRESENT.
+    unary: whether it is a call with an idempotency key, outside the client's session.
+    keyless: whether it is a unary call without a key, which is attempted only once.
     """
 
     at_ms: float
@@ -80,7 +82,10 @@ class Work:
 
 @dataclass(slots=True)
 class Workload:
-    """Draws operations. Every number that is appended to a ledger is unique, so that a repeat shows."""
+    """A generator of random client operations, and the base class of the specialized workloads.
+
+    Every number that is appended to a ledger is unique, so that duplicates are detectable.
+    """
 
     source: random.Random
     clients: int
@@ -88,7 +93,11 @@ class Workload:
     work: list[Work] = field(default_factory=list)
 
     def draw(self, *, read_every_ms: float | None = None, pauses_ms: tuple[tuple[float, float], ...] = ()) -> tuple[Work, ...]:
-        """read_every_ms: all clients read one document so often. pauses_ms: times without writes, as (from, until)."""
+        """Generate the main workload.
+
+        read_every_ms: the interval at which all clients read one document.
+        pauses_ms: periods without writes, as (from, until).
+        """
         source = self.source
         documents = [("ledger", "a"), ("ledger", "b"), ("counter", "c"), ("text", "t"), ("chat", "r")]
         documents = documents[:2] + source.sample(documents[2:], source.randint(1, 3))
@@ -146,7 +155,7 @@ class Workload:
                 )
 
     def _read_often(self, space: str, key: str, every_ms: float) -> None:
-        """Let all clients read and write one document all the time: a stale read shows only for a moment."""
+        """Make all clients read and write one document continuously, because the window for a stale read is short."""
         at_ms = 100.0
         while at_ms < SAFETY_MS:
             for client in range(self.clients):
@@ -220,7 +229,7 @@ def _construct(space: str) -> bytes:
 
 @dataclass(slots=True)
 class ClockWork(Workload):
-    """Draws operations on documents that set alarms and ask workers. Every alarm has a unique number."""
+    """A workload generator for documents that set alarms and send asks to workers. Every alarm has a unique number."""
 
     def draw_clocks(self) -> tuple[Work, ...]:
         """Most seeds have one or a few such documents."""
@@ -235,7 +244,7 @@ class ClockWork(Workload):
         return tuple(self.work)
 
     def draw_lone_alarms(self) -> tuple[Work, ...]:
-        """Documents that nobody uses after they have set an alarm. Any later message would remind a new leader of it."""
+        """Documents that stay idle after they set an alarm, because any later message would make a new leader notice it."""
         source = self.source
         for number in range(LONE_ALARMS if source.random() < LONE_ALARMS_SHARE else 0):
             key, client = f"lone{number}", source.randrange(self.clients)
@@ -265,10 +274,10 @@ class ClockWork(Workload):
 
 @dataclass(slots=True)
 class MirrorWork(Workload):
-    """Draws documents that link to each other, and to one that does not exist."""
+    """A workload generator for documents that link to each other, and to one that does not exist."""
 
     def draw_mirrors(self) -> tuple[Work, ...]:
-        """Links change all the time, and some documents are deleted. In some seeds there is a ring that never settles."""
+        """Change links continually and delete some documents. Some seeds also have a cycle that never converges."""
         source = self.source
         if source.random() >= MIRRORS_SHARE:
             return ()
@@ -285,9 +294,9 @@ class MirrorWork(Workload):
         return tuple(self.work)
 
     def _look_at_one(self, key: str, *others: str) -> None:
-        """In the end all look at one of them, which changes several times at once, and may go.
+        """Finally, link all documents to one, which then changes in a burst and may be deleted.
 
-        It looks at nobody: in a ring two old values can pass round for ever.
+        That document has no links itself, because two stale values can circulate in a cycle indefinitely.
         """
         source, at_ms = self.source, SAFETY_MS - 300.0
         self._add(at_ms, 0, Kind.SEND, "mirror", key, "look", b'{"keys":[]}')
@@ -304,7 +313,7 @@ class MirrorWork(Workload):
             self._add(at_ms, client, Kind.DELETE, "mirror", key)
 
     def draw_echoes(self, mirrors: tuple[Work, ...]) -> tuple[Work, ...]:
-        """Documents that are told of these mirrors, mostly while nobody uses them. In the end they listen to the first one."""
+        """Mostly idle documents with link handlers for these mirrors. At the end, they all link to the first mirror."""
         source, keys = self.source, sorted({work.key for work in mirrors if work.key.startswith("m")})
         for number in range(source.randint(0, 2) if keys else 0):
             place, client = ("echo", f"e{number}"), source.randrange(self.clients)
@@ -340,10 +349,10 @@ class MirrorWork(Workload):
 
 @dataclass(slots=True)
 class PurseWork(Workload):
-    """Draws purses that pay each other."""
+    """A workload generator for `purse` documents, which transfer coins by sending messages to each other."""
 
     def draw_purses(self) -> tuple[Work, ...]:
-        """Some purses are deleted and created again. Those pay only what is taken, so that no coins are lost with them."""
+        """Some purses are deleted and recreated. They make only payments that are accepted, so that no coins are lost."""
         source = self.source
         if source.random() >= PURSES_SHARE:
             return ()
@@ -359,7 +368,7 @@ class PurseWork(Workload):
         return tuple(self.work)
 
     def _pay_briefly(self, key: str, payer: str) -> None:
-        """A purse begins to exist because it is paid, and is soon deleted."""
+        """Create a purse implicitly by paying it, and delete it soon afterwards."""
         at_ms, client = self.source.uniform(60.0, SAFETY_MS), self.source.randrange(self.clients)
         order = json.dumps({"coins": 2, "keys": [key], "creates": True}).encode()
         self._add(at_ms, client, Kind.SEND, "purse", payer, "pay", order)
@@ -387,10 +396,10 @@ class PurseWork(Workload):
 
 @dataclass(slots=True)
 class TallyWork(Workload):
-    """Draws crowds that add to tallies."""
+    """A workload generator for bursts of concurrent increments to tallies."""
 
     def draw_tallies(self) -> tuple[Work, ...]:
-        """They come in bursts. The first one creates the document. Some use their session, the others let their node merge."""
+        """The first increment creates the document. Some increments use a session, and nodes coalesce the others."""
         source = self.source
         if source.random() >= TALLIES_SHARE:
             return ()
@@ -411,10 +420,10 @@ class TallyWork(Workload):
 
 @dataclass(slots=True)
 class ScoreWork(Workload):
-    """Draws documents with numbers, and questions for all of them together."""
+    """A workload generator for documents that export a number, and for aggregate and index queries over them."""
 
     def draw_scores(self) -> tuple[Work, ...]:
-        """Some of them are deleted, and may come again."""
+        """Some documents are deleted, and may be recreated."""
         source = self.source
         if source.random() >= SCORES_SHARE:
             return ()
@@ -443,7 +452,7 @@ class ScoreWork(Workload):
         elif chance < 0.97:
             for changed in source.sample(keys, 3):  # while the documents are counted
                 self._put(at_ms + source.uniform(0, 10), changed)
-            for later_ms in (0.0, 4.0, 8.0, 16.0):  # while others are answered
+            for later_ms in (0.0, 4.0, 8.0, 16.0):  # while other queries are being served
                 self._add(at_ms + later_ms, source.randrange(self.clients), Kind.QUERY, "score", "", "Scores", unary=True)
             index = source.choice(("Scores.ranked", "Scores.own"))
             page = b'{"limit":%d,"reverse":%s}' % (source.choice((1, 2, 5)), source.choice((b"true", b"false")))
@@ -457,10 +466,10 @@ class ScoreWork(Workload):
 
 @dataclass(slots=True)
 class TillWork(Workload):
-    """Draws messages to documents whose space pays for them."""
+    """A workload generator for documents whose space has a prepaid balance."""
 
     def draw_tills(self) -> tuple[Work, ...]:
-        """More messages than are paid for. Some fail, and are paid for all the same."""
+        """Send more messages than are paid for. Some fail, and are charged anyway."""
         source = self.source
         if source.random() >= TILLS_SHARE:
             return ()
@@ -480,7 +489,7 @@ class TillWork(Workload):
 
 @dataclass(slots=True)
 class ErrandWork(Workload):
-    """Draws flows, each with a number of its own. Some fail for a while, and some are cancelled."""
+    """A workload generator for flows, each with a unique number. Some fail temporarily, and some are cancelled."""
 
     def draw_errands(self) -> tuple[Work, ...]:
         """One or a few documents, with many flows at a time."""
@@ -506,7 +515,7 @@ class ErrandWork(Workload):
 
 @dataclass(slots=True)
 class RemainsWork(Workload):
-    """Draws calls of modules in WebAssembly. Some of them trap, or ask for more memory."""
+    """A workload generator for WebAssembly documents. Some calls trap or grow the module's memory."""
 
     def draw_remains(self) -> tuple[Work, ...]:
         """A few documents of each space."""
@@ -527,10 +536,10 @@ class RemainsWork(Workload):
 
 @dataclass(slots=True)
 class KioskWork(Workload):
-    """Draws questions for functions with @worker."""
+    """A workload generator for documents that send asks to `@worker` functions."""
 
     def draw_kiosks(self) -> tuple[Work, ...]:
-        """Sometimes hundreds at once. Some have so little time that answers come late."""
+        """Hundreds of asks may be open concurrently. Some time out so soon that their answers are late."""
         source = self.source
         if source.random() >= KIOSKS_SHARE:
             return ()
@@ -547,10 +556,10 @@ class KioskWork(Workload):
 
 @dataclass(slots=True)
 class PresenceWork(Workload):
-    """Draws cursors and events of clients that watch the same document."""
+    """A workload generator for the presence cursors and ephemeral events of clients that watch the same document."""
 
     def draw_notes(self) -> tuple[Work, ...]:
-        """A few seeds have one such document. Clients come and go all the time."""
+        """A few seeds have one such document, whose viewers join and leave continually."""
         source = self.source
         if source.random() >= NOTES_SHARE:
             return ()
@@ -580,7 +589,7 @@ class PresenceWork(Workload):
 
 @dataclass(slots=True)
 class LobbyWork(Workload):
-    """Draws operations on a document that is told who watches it."""
+    """A workload generator for documents that are notified when viewers connect and disconnect."""
 
     def draw_lobby(self) -> tuple[Work, ...]:
         """A few seeds have one or two such documents. They sometimes refuse watches, and may be deleted and created again."""
@@ -618,8 +627,9 @@ class LobbyWork(Workload):
 
 @dataclass(slots=True)
 class RemadeWork(Workload):
-    """Draws ledgers that are deleted and created again while new code spreads. For a moment, messages in flight were checked
-    against the code of the old ledger but run on the code of the new one.
+    """A workload generator for ledgers that are deleted and recreated while new code is being distributed.
+
+    Messages in flight are then validated against the old ledger's code, but run on the new ledger's code.
     """
 
     def draw_remade(self, upgrades_ms: tuple[float, ...], *, pipelined: bool) -> tuple[Work, ...]:
@@ -650,7 +660,7 @@ class RemadeWork(Workload):
 
 @dataclass(slots=True)
 class IdleWork(Workload):
-    """Draws ledgers that nobody uses until new code is deployed. The first who uses one then reads or watches it."""
+    """A workload generator for ledgers that stay idle until new code is deployed, and are then first read or watched."""
 
     def draw_idle(self, upgrades_ms: tuple[float, ...]) -> tuple[Work, ...]:
         """A few such ledgers for each deployment."""

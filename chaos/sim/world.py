@@ -1,8 +1,8 @@
-"""The simulated world: one clock, one heap of events, and all parts of a run.
+"""The simulated world: one clock, one event queue, and all components of a run.
 
-Invariant: a run depends on its scenario only. Events of the same instant happen in the order in which they were scheduled,
-random numbers come from named streams, and no other input is read. `trace` is a digest of every event: two runs are equal if
-their traces are.
+Invariant: a run depends only on its scenario. Events at the same instant run in the order in which they were scheduled, random
+numbers come from named streams, and no other input is read. `trace` is a digest of every event, so two runs with equal traces
+are identical.
 """
 
 from __future__ import annotations
@@ -121,13 +121,13 @@ from cluster.simulate.document import NOON
 from cluster.storage.engine import Batch
 
 SENDERS_MAX = 4
-"""A document remembers so few others that it has to forget some."""
+"""The capacity of a document's sender deduplication table, small enough to force evictions."""
 RING = 40
 """How many of the last events are kept for reports."""
 LOG_LINES = 400
 EVENTS_PER_INSTANT_MAX = 20_000
 INSTANT_MS = 25.0
-"""More events than EVENTS_PER_INSTANT_MAX in so short a time mean an endless loop, or a timer that is always due."""
+"""More than EVENTS_PER_INSTANT_MAX events within this time indicate an endless loop, or a timer that is always due."""
 
 _EXAMPLES = Path(examples.__file__).parent
 SPACES: dict[str, bytes] = {
@@ -161,10 +161,12 @@ def _compiled() -> list[Program]:
 
 
 class World:
-    """One run in progress, built by `chaos.sim.run`.
+    """The state of one simulated run: its clock, event queue, nodes, network, clients and checkers.
 
-    first_names: the nodes that the cluster starts with. names: these, and the nodes that join later.
-    ring, log: the last events, and notes about what happened.
+    first_names: the nodes that the cluster starts with.
+    names: all nodes, including those that join later.
+    ring: the most recent events.
+    log: notes about what happened, for the report.
     """
 
     node_type = SimulatedNode
@@ -177,7 +179,7 @@ class World:
         self.now_ms = 0.0
         self.began_ms = 0.0
         self.passed_ms = 0.0 if scenario.authored is None else NOON.timestamp() * 1000 - WALL_EPOCH_MS  # as in `simulate()`
-        """How far all wall clocks went ahead together, because much time passes for an author's document."""
+        """The time that all wall clocks have skipped together, for an author's test that spans a long period."""
         self.events = 0
         self.marks: Counter[str] = Counter()
         self.ring: deque[tuple[float, str, tuple[Any, ...]]] = deque(maxlen=RING)
@@ -235,7 +237,7 @@ class World:
         self.archive = Archive(self)
         self.trust = Trust(self)
         self.old_disks: dict[NodeId, tuple[Disk, int]] = {}
-        """What nodes had when the faults ended, and how many shards they knew, if one of them is to go on alone later."""
+        """Each node's disk and shard count when the faults ended, if one node will later be recovered from that state."""
         self.shelving = Shelving(self)
         self.erased = Erased(self)
         self.known_clocks = KnownClocks(self)
@@ -298,8 +300,10 @@ class World:
         }
 
     def _observers(self) -> tuple[Observer, ...]:
-        """All who hear of events, in this order. Checkers that read documents at the end change what is in memory, so the order
-        is part of a run."""
+        """All observers, in the order in which they receive events.
+
+        The order affects the run, because checkers that read documents at the end change the contents of the caches.
+        """
         return (
             self.consensus,
             self.elections,
@@ -372,7 +376,7 @@ class World:
         return int(WALL_EPOCH_MS + self.now_ms + self.passed_ms)
 
     def pass_time(self, by_ms: float) -> None:
-        """Let time pass on all wall clocks at once. What nodes know of each other's clocks stays true."""
+        """Advance all wall clocks together, keeping the nodes' estimates of each other's clocks valid."""
         self.passed_ms += by_ms
         for node in self.nodes.values():
             for offsets_ms in (node.core.clocks._offsets_ms, node.core.clocks._rough_ms) if node.up else ():
@@ -428,7 +432,7 @@ class World:
         self.log.append(f"{self.now_ms - self.began_ms:9.1f} {kind:<10} {who} {what}")
         self.authored.noted(kind, who, what)
 
-    # -- what nodes do -----------------------------------------------------------------------------------------------
+    # -- node events -------------------------------------------------------------------------------------------------
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
         """Send a frame from a node. Returns whether its connection accepted it."""
@@ -460,7 +464,7 @@ class World:
         self._streams_open = [stream for stream in self._streams_open if stream.open and stream.node is not node]
 
     def avoid(self, node: SimulatedNode | None) -> None:
-        """Make clients leave this node and avoid it. None ends that."""
+        """Make clients leave and avoid this node. Pass None to stop avoiding it."""
         self.avoided = node
         for stream in self._streams_open:
             if stream.node is node and stream.open:
@@ -471,11 +475,11 @@ class World:
         return node.answers and node is not self.avoided and not node.files_short
 
     def stepped(self, node: SimulatedNode) -> None:
-        """A node's Raft cores have stepped. Called before apply, so nothing that the check needs is compacted yet."""
+        """Check a node after its Raft cores have stepped. Called before apply, so the entries are not compacted yet."""
         self.consensus.stepped(node)
 
     def applied(self, node: SimulatedNode) -> None:
-        """A node has applied committed entries. Called before the results leave the node."""
+        """Notify observers that a node has applied committed entries, before it sends the results."""
         for observer in self.observers[Observer.applied]:
             observer.applied(node)
 
@@ -499,14 +503,14 @@ class World:
             observer.ran(node, shard, index, offset, command)
 
     def committed(self, shard: ShardId, index: int, commands: list[LogCommand]) -> None:
-        """An entry is committed. Called once for each entry."""
+        """Notify observers of a committed entry. Called once for each entry."""
         for command in commands:
             self._documents[(command.space, command.key)] = None
         for observer in self.observers[Observer.entry_committed]:
             observer.entry_committed(commands)
 
     def archived(self, name: str, body: bytes) -> None:
-        """The object store has taken an object."""
+        """Notify the archive checker of a newly stored object."""
         self.archive.stored(name, body)
 
     def elected(self, node: SimulatedNode, shard: ShardId, term: Term) -> None:
@@ -517,7 +521,7 @@ class World:
         if any(replica is not None and replica.leads for replica in held):
             self.marks["rival_leaders"] += 1
 
-    # -- what clients do ---------------------------------------------------------------------------------------------
+    # -- client events -----------------------------------------------------------------------------------------------
 
     def opened(self, stream: Stream) -> None:
         self._streams_open.append(stream)
@@ -549,7 +553,7 @@ class World:
         unary.start()
 
     def operate(self, channel: str, kind: Kind, payload: bytes, on_reply: Callable[[Reply], None]) -> None:
-        """Send an operator's command to the system document, and repeat it until it is answered."""
+        """Send an operator's command to the system document, and retry until it gets a response."""
         operation = Operation(0, kind, "system", "cluster", str(Principal("operator", "moot")), channel, payload)
         UnaryCall(self, self.streams.named("operator"), operation, on_reply).start()
 
@@ -571,13 +575,13 @@ class World:
         return call
 
     def end(self, call: Call, reply: Reply) -> None:
-        """A client has got its answer."""
+        """Record the response to a call, and notify observers."""
         self.history.end(call, reply, self.now_ms)
         for observer in self.observers[Observer.answered]:
             observer.answered(call)
         if reply.failure is None and call.kind not in (Kind.LIST, Kind.QUERY):
             if call.unary and call.kind is not Kind.READ:
-                # A repeat gets the position of its first run. That may be old, so it is not the client's newest position.
+                # A retry returns the position of the original execution, which may be older than the client's newest position.
                 self.history.learn(f"{call.client}/unary", call.name, call.place)
             else:
                 self.history.learn(call.client, call.name, call.place)
@@ -599,7 +603,7 @@ class World:
         return [node for node in self.nodes.values() if node.up and not node.wiped and node is not self.avoided]
 
     def documents_of(self, shard: ShardId) -> list[Name]:
-        """All documents of the shard that a committed command names."""
+        """All documents of the shard that appear in a committed command."""
         shard_of = self.splits.shard_map.shard_of
         return [name for name in self._documents if shard_of(*name) == shard]
 
@@ -613,14 +617,16 @@ class World:
                         try:
                             live = replica.cache.get(*name)
                         except StorageDamaged:
-                            places[name] = self.replicas.newest.get(name, NOWHERE)  # rot that has not been read before
+                            # latent corruption that the node has not read yet
+                            places[name] = self.replicas.newest.get(name, NOWHERE)
                         else:
                             places[name] = (live.epoch, live.index)
         return places
 
     def final_document(self, leader: ShardReplica, name: Name) -> LiveDocument:
-        """A document as its leader has it. Rot stays unnoticed until somebody reads the record: then it is taken from a replica
-        that is as far. Raises CodeMissing, or StorageDamaged if there is none.
+        """A document as its leader has it or, if that copy is latently corrupt, as an equally advanced replica has it.
+
+        Raises CodeMissing, or StorageDamaged if there is no such replica.
         """
         try:
             return leader.cache.get(*name)
@@ -643,8 +649,10 @@ class World:
         return None
 
     def final_views(self) -> dict[Name, Any]:
-        """What one client sees of all existing documents, at the leaders of their shards. Those that have rotted there are
-        left out: who takes a missing one for a fault needs `final_view`.
+        """One client's views of all existing documents, at the leaders of their shards.
+
+        Documents that are corrupt at the leader are omitted. A checker that treats a missing document as a violation must use
+        `final_view`.
         """
         views: dict[Name, Any] = {}
         who = Principal.parse(self.clients[0].principal)
@@ -655,7 +663,7 @@ class World:
                         try:
                             live = replica.cache.get(*name)
                         except StorageDamaged:
-                            continue  # rot that has not been read before
+                            continue  # latent corruption that the node has not read yet
                         if live.instance is not None:
                             views[name] = msgspec.json.decode(live.instance.view(who))
         return views

@@ -1,4 +1,4 @@
-"""The script of each action. Scripts say nothing about what is secret: `chaos.sim.privacy.model` derives that."""
+"""The script of each action in a privacy test. Scripts do not declare their secrets; `chaos.sim.privacy.model` derives them."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ PLACES = {
     "archive": ("board", "safe", "drawer", "folder", "card"),
     CONTROL_SPACE: ("board", "safe", "drawer"),
 }
-"""Where random filling may write in the documents of each space."""
+"""The locations to which random filler steps may write in the documents of each space."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """A script, and the spaces whose documents can play it."""
+    """A scripted sequence of commands for a privacy test, and the spaces whose documents support it."""
 
     steps: tuple[Step, ...]
     spaces: tuple[str, ...] = ("room", "office", "archive")
 
 
 def write(place: str) -> Step:
-    """Add a text to a place."""
+    """A step that writes a string to a location in the document."""
     return Step("write", (("place", place),), slot="text")
 
 
@@ -46,7 +46,7 @@ ACTIONS = {
     "addition": Action((Step("votes", slot="by"), Step("votes", by_viewer=True))),
     "refused_command": Action((write("safe"), Step("decline", by_viewer=True, refused=True))),
 }
-"""By name. A space that is listed twice is drawn twice as often."""
+"""All actions, by name. A space that is listed twice is chosen twice as often."""
 
 CONTROL = Action((write("poster"),), (CONTROL_SPACE,))
-"""Shows a value to viewers and exports it."""
+"""The control action, which shows a value to viewers and exports it."""

@@ -1,4 +1,4 @@
-"""Draws the scenario of a seed: every action in every circumstance, with random filling and faults."""
+"""Generates the privacy scenario of a seed: every action in every circumstance, with random filler steps and faults."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.reads.viewers import WatchGroupLimits
 
 INTERRUPTIONS = (None, *Interruption)
-"""Consecutive seeds take turns."""
+"""Consecutive seeds cycle through these."""
 FAULTY = 0.4
-"""Share of the seeds with random faults and unusual moments."""
+"""Share of the seeds with random faults and BUGGIFY sites."""
 REPEATED = 0.1
-"""Share of the seeds whose first world runs again although the two worlds agree."""
+"""Share of the seeds whose first world is rerun even if the two worlds agree."""
 PIPELINED = 0.3
-"""Share of the episodes whose owner does not wait for answers, so that a script may run within one batch."""
+"""Share of the episodes whose owner pipelines its commands, so that a script may run within one batch."""
 
 
 def draw_privacy(seed: int) -> Scenario:
@@ -46,7 +46,7 @@ def draw_privacy(seed: int) -> Scenario:
 
 
 def _draw_limits(streams: Streams, source: random.Random) -> Limits:
-    """Limits that only slow Raft down are large here, so that a world is cheap."""
+    """Generate limits. Those that only slow down Raft are large here, to keep each world cheap."""
     return replace(
         resized(draw_limits(streams, clients=1, leased=0.0), 3),
         shards=1,
@@ -59,7 +59,7 @@ def _draw_limits(streams: Streams, source: random.Random) -> Limits:
         change_ring_bytes=source.choice((1024, 1 << 18, 1 << 18)),
         sessions_max=Settings().sessions_max,
         client_window=16,
-        watch_credit_bytes=1,  # each visitor has its own; this tells other checkers that viewers may lag
+        watch_credit_bytes=1,  # visitors set their own credit; this signals to other checkers that viewers may lag
         operation_timeout_ms=PATIENT_MS,
         entry_cost_ms=0.0,
         invariants_checked=False,
@@ -87,14 +87,14 @@ def _draw_episode(source: random.Random, name: str, action: Action, circumstance
 
 
 def _draw_start(source: random.Random, steps: list[Step], first_secret: int, circumstance: Circumstance) -> int:
-    """How many steps run before anybody watches: none, those up to the first secret, or any number but all."""
+    """The number of steps that run before any watch opens: none, those through the first secret, or any number but all."""
     start = source.choice((0, first_secret + 1, source.randrange(len(steps))))
     can_watch = circumstance in RESUMING or admits_after(steps[:start])
     return start if start < len(steps) and can_watch else 0
 
 
 def _draw_values(source: random.Random, index: int, step: Step, *, differ: bool) -> tuple[str | int, ...]:
-    """The value of a step in each world. Both have one length in every encoding, because sizes change the timing of a run."""
+    """The value of a step in each world. Both have the same length in every encoding, because sizes affect a run's timing."""
     if not step.slot:
         return ()
     numbers = source.sample(range(20_000, 30_000), 2)

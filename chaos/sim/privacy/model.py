@@ -1,7 +1,7 @@
-"""Decides which values of a script are hidden from the viewer.
+"""A reference model that determines which values of a script are hidden from the viewer.
 
-The model states what the author of `chaos.sim.documents.rooms` intends. It never asks the product, whose policies would agree
-with their own mistakes.
+It encodes the intent of the author of `chaos.sim.documents.rooms`. It never evaluates the real policies, because a bug in their
+evaluation would then go unnoticed.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def hidden_steps(steps: Sequence[Step]) -> set[int]:
             is_open[step.channel.removeprefix("hide_")] = not parameters["hidden"]
         elif step.channel == "announce" and is_open["gate"]:
             shown.add(index)
-        shown |= stored["poster"]  # it is exported, and aggregates do not ask the gate
+        shown |= stored["poster"]  # it is exported, and aggregates bypass the gate
         if is_open["gate"]:
             shown.update(*(indexes for place, indexes in stored.items() if is_open.get(place)))
     return {index for index, step in enumerate(steps) if step.slot} - shown

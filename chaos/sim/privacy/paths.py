@@ -1,6 +1,7 @@
-"""Marks each pair of action and circumstance when a leader serves the viewer in that way.
+"""Counts a coverage mark for each pair of action and circumstance in which a leader actually serves the viewer.
 
-A script only tries to bring its circumstance about. The fanout shows whether it has, so this module wraps two of its methods.
+A script only attempts to produce its circumstance. Only the leader's `Fanout` shows whether it succeeded, so this module wraps
+two of its methods.
 """
 
 from __future__ import annotations
@@ -25,19 +26,19 @@ PAIRS = tuple(f"{action}/{path}" for action in ACTIONS for path in (*Circumstanc
 
 
 class Paths:
-    """Counts the marks of one world."""
+    """A coverage tracker that records which delivery paths served the viewer during each action of a privacy run."""
 
     def __init__(self, world: PrivacyWorld) -> None:
         self._world = world
         self._actions = {episode.name: episode.action for episode in world.plan.episodes if episode.action in ACTIONS}
         self._lives: dict[NodeId, int] = {}
-        """Of each node when the watched steps began; empty before."""
+        """The process incarnation of each node when the watched steps began; empty until then."""
         self._first_served: dict[Name, tuple[NodeId, ShardId]] = {}
         self._opened: dict[Name, tuple[object, int]] = {}
         """The batch in which each document was last opened, and the position from which that viewer resumed."""
 
     def begin(self) -> None:
-        """All viewers have their first views. What they are sent from now on counts."""
+        """Start counting, once all viewers have their first views."""
         self._lives = {name: node.lives for name, node in self._world.nodes.items()}
 
     @contextmanager
@@ -64,7 +65,7 @@ class Paths:
                 self._opened[name] = (shared, index)
 
         def observed_leave(watched: WatchedDocument, viewer: Viewer) -> None:
-            """A change of rights disperses a crowd instead of being sent to it."""
+            """A change of permissions dissolves a watch group instead of being sent to it."""
             leave_crowd(watched, viewer)
             if viewer.who == VIEWER and viewer.index < watched.live.index:
                 self._mark(watched.live.id, Circumstance.IN_A_CROWD)
@@ -76,7 +77,7 @@ class Paths:
             Fanout._send, WatchedDocument.leave_crowd = send, leave_crowd  # type: ignore[method-assign]
 
     def _circumstance(self, watched: WatchedDocument, index: int, shared: object, how: dict[str, Any]) -> Circumstance:
-        """How the viewer at `index` was served: with a delta, or with the end of its watch."""
+        """The circumstance in which the viewer at `index` was sent a delta or the end of its watch."""
         if not how["opening"]:
             return Circumstance.OUT_OF_CREDIT if how.get("late") else Circumstance.LIVE
         batch, other_index = self._opened.get(watched.live.id, (None, -1))

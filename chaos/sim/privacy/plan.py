@@ -1,4 +1,4 @@
-"""The episodes of a run with two worlds, as data that can be printed and left out."""
+"""The episodes of a privacy run, as data that can be printed and shrunk."""
 
 from __future__ import annotations
 
@@ -10,19 +10,22 @@ import msgspec
 VIEWER = "viewer@sim"
 """The user who must not be able to tell the worlds apart."""
 CONTROL_SPACE = "control"
-"""Its documents show their secrets, so the worlds must differ there."""
+"""The space whose documents reveal their secrets, so the worlds must differ there."""
 
 
 class Circumstance(StrEnum):
-    """How the viewer watches during an action. The owner always watches too."""
+    """The way in which the viewer watches a document during a privacy test, such as live, under backpressure or resuming.
+
+    The document's owner always watches too.
+    """
 
     LIVE = auto()
     OUT_OF_CREDIT = auto()
     RESUMES_ALONE = auto()
     RESUMES_IN_A_BATCH = auto()
-    """Behind a viewer of its class, who left at the same position."""
+    """The viewer resumes right after another viewer of its class, which left at the same position."""
     RESUMES_BESIDE_A_LAGGARD = auto()
-    """A viewer of its class is out of credit at the position from which it resumes."""
+    """Another viewer of its class is out of credit at the position from which the viewer resumes."""
     IN_A_CROWD = auto()
     CHANGES_ARGUMENTS = auto()
 
@@ -32,7 +35,7 @@ RESUMING = (Circumstance.RESUMES_ALONE, Circumstance.RESUMES_IN_A_BATCH, Circums
 
 
 class Interruption(StrEnum):
-    """What happens to the cluster in the middle of all actions."""
+    """A cluster event that interrupts all scripts of a privacy test midway: a restart, failover, upgrade or shard split."""
 
     RESTART = auto()
     FAILOVER = auto()
@@ -42,11 +45,13 @@ class Interruption(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One command.
+    """One command in the script of a privacy test.
 
-    slot: the parameter that takes a value, if any. values: that value in each world.
-    by_viewer: whether the viewer sends it instead of the owner. refused: whether the document refuses it.
-    pipelined: whether it is sent in one frame with the step before it.
+    slot: the parameter that takes a generated value, if any.
+    values: that value in each of the two worlds.
+    by_viewer: whether the viewer sends the command instead of the owner.
+    refused: whether the document refuses it.
+    pipelined: whether it is sent in the same frame as the previous step.
     """
 
     channel: str
@@ -68,9 +73,11 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """One action in one circumstance, on a document of its own.
+    """One privacy test case: a scripted action in one viewing circumstance, on its own document.
 
-    unwatched: the steps before anybody watches. early, late: those before and after the interruption.
+    unwatched: the steps before any watch opens.
+    early: the steps before the interruption.
+    late: the steps after the interruption.
     """
 
     action: str
@@ -92,7 +99,10 @@ class Episode:
 
 @dataclass(frozen=True, slots=True)
 class PrivacyPlan:
-    """The episodes of a run, which all play at once. repeated: whether the first world runs again, and must equal itself."""
+    """The plan of a privacy run: the test cases (episodes), which all run concurrently, and the event that interrupts them.
+
+    repeated: whether the first world is rerun to check that it is deterministic.
+    """
 
     episodes: tuple[Episode, ...]
     interruption: Interruption | None

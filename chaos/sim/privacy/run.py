@@ -1,6 +1,6 @@
-"""The phases of one world, after the warm-up. All episodes go through each phase together.
+"""The phases of one world of a privacy run, after the warm-up. All episodes go through each phase together.
 
-prepare      the documents are created, and the first steps run before anybody watches
+prepare      the documents are created, and the first steps run before any watch opens
 watch        all viewers get their first views; then some leave, and some run out of credit
 early steps
 interrupt    all nodes restart, the leader fails, new code is deployed, or the shard splits
@@ -36,7 +36,7 @@ REDIAL_S = 0.1
 FRAME_S = 0.002
 """Longer than a frame takes from a client to its gateway."""
 STEP_MS = 100.0
-"""The time between two steps. Random faults strike meanwhile."""
+"""The time between two steps, during which random faults can occur."""
 FAILOVER_MS = 1_500.0
 SHARD = ShardId(1)
 
@@ -60,7 +60,10 @@ def run_episodes(world: PrivacyWorld) -> None:
 
 
 class _Phases:
-    """Each circumstance has a session of the viewer, and one of the owner who watches beside it."""
+    """The driver that takes all episodes of a privacy run through their phases.
+
+    Each viewing circumstance has one session for the viewer and one for the owner, who watches alongside it.
+    """
 
     def __init__(self, world: PrivacyWorld, paths: Paths) -> None:
         self._world = world
@@ -68,7 +71,7 @@ class _Phases:
         self._episodes = world.plan.episodes
         self._source = world.streams.named("privacy/queries")
         self._feeds = {episode.space: "" for episode in self._episodes}
-        """The token with which the feed of each space goes on."""
+        """The continuation token of each space's feed."""
         numbers = count()
         self._writer = Visitor(world, next(numbers), OWNER)
         self._querier = Visitor(world, next(numbers), VIEWER)
@@ -116,10 +119,10 @@ class _Phases:
                 await viewer.call(Kind.READ, episode.name)
             if episode.circumstance not in RESUMING:
                 viewer.watch(episode.name)  # the gate may have ended the watch
-            await asyncio.sleep((STEP_MS - self._world.now_ms % STEP_MS) / 1000)  # steps that leave together share a log entry
+            await asyncio.sleep((STEP_MS - self._world.now_ms % STEP_MS) / 1000)  # simultaneous steps share a log entry
 
     async def _send(self, episode: Episode, steps: Sequence[Step]) -> None:
-        """The model holds only if each step has the outcome that its script expects."""
+        """Send steps and check their outcomes, because the model is valid only if they match the script."""
         sender = self._viewers[episode.circumstance] if steps[0].by_viewer else self._writer
         messages = [(step.channel, step.payload(self._world.variant)) for step in steps]
         for step, reply in zip(steps, await sender.call(Kind.SEND, episode.name, messages), strict=True):
@@ -129,7 +132,7 @@ class _Phases:
     # -- viewers -----------------------------------------------------------------------------------------------------
 
     async def _watch(self) -> None:
-        """The owner comes first, so that it is served first and the viewer gets what was encoded for the owner."""
+        """Open all watches. The owner goes first, so that the viewer can hit whatever was encoded for the owner."""
         self._world.note("phase", "watch", "")
         for space in self._feeds:
             self._querier.watch((space, ""), INDEX)
@@ -152,7 +155,7 @@ class _Phases:
             viewer.ask(episode.name, b'{"newest":{"count":%d}}' % (viewer.screens[episode.name].asked + 2))
 
     async def _resume(self) -> None:
-        """Let the owner and the viewer resume in one batch: their gateway is frozen until it has the frames of both."""
+        """Make the owner and the viewer resume in one batch, by pausing their gateway until it has the frames of both."""
         self._world.note("phase", "resume", "")
         owner, viewer = self._owners[Circumstance.RESUMES_IN_A_BATCH], self._viewers[Circumstance.RESUMES_IN_A_BATCH]
         while owner.stream is None or viewer.stream is None or owner.stream.node is not viewer.stream.node:
@@ -177,7 +180,7 @@ class _Phases:
         assert reply.failure is None, reply.failure
         screen = viewer.screens[episode.name]
         while screen.index < reply.index:
-            viewer.watch(episode.name)  # the gate's refusal may have been on its way
+            viewer.watch(episode.name)  # a denial by the gate may have been in flight
             await asyncio.sleep(LOOK_S)
 
     async def _query(self) -> None:

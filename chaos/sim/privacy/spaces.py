@@ -1,4 +1,4 @@
-"""The code that a run with two worlds deploys."""
+"""The code that a privacy run deploys."""
 
 from __future__ import annotations
 
@@ -33,5 +33,5 @@ UPGRADES = {space: _upgraded(bundle) for space, bundle in SPACES.items()}
 
 @cache
 def compiled(bundle: bytes) -> Program:
-    """Keeps the program of a bundle, so that a process compiles it once and not once for every world."""
+    """The compiled program of a bundle, cached so that a process compiles it once rather than once per world."""
     return BundleLoader().load(bundle)

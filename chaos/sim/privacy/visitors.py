@@ -1,4 +1,4 @@
-"""Clients that follow a script. Those of the viewer record everything that arrives on their streams."""
+"""Scripted clients for privacy runs. The viewer's clients record everything that arrives on their streams."""
 
 from __future__ import annotations
 
@@ -35,15 +35,17 @@ if TYPE_CHECKING:
 
 CREDIT_BYTES = 1 << 16
 CROWD_CREDIT_BYTES = 1 << 20
-"""Only watches with this credit have enough to join a crowd."""
+"""The credit that a watch needs to join a watch group."""
 
 
 @dataclass(slots=True)
 class Screen:
-    """What a visitor has of one document or query.
+    """A scripted client's state for one watched document or query.
 
-    watch: the number of its watch; 0 while it has none. index: -1 before the first view.
-    asked, shown: the newest version of the arguments that was sent, and the one that the view has.
+    watch: the watch number, or 0 if no watch is open.
+    index: the index of the current view, or -1 before the first.
+    asked: the newest version of the arguments that was sent.
+    shown: the version of the arguments that the view reflects.
     """
 
     watch: int = 0
@@ -54,7 +56,10 @@ class Screen:
 
 
 class Visitor(SessionClient):
-    """One session. A visitor that `stalls` runs out of credit with the first delta of each watch."""
+    """A scripted client session in a privacy run. If it belongs to the viewer, it records every event that it receives.
+
+    stalls: whether each watch runs out of credit after its first delta.
+    """
 
     world: PrivacyWorld
 

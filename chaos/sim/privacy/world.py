@@ -1,4 +1,4 @@
-"""One of the two worlds of a scenario."""
+"""One of the two worlds of a privacy scenario."""
 
 from __future__ import annotations
 
@@ -15,10 +15,12 @@ from cluster.ids import NodeId
 
 
 class PrivacyWorld(World):
-    """A world that leaves Raft and the replicas to the checkers of ordinary seeds.
+    """One of the two simulated runs that a privacy test compares. It skips the Raft and replica checkers of ordinary seeds.
 
-    variant: which value of each secret it uses, 0 or 1. checker: shared by the worlds of one scenario.
-    transcript: what the viewer has received. loop: runs the scripts.
+    variant: which value of each secret it uses, 0 or 1.
+    checker: the non-interference checker, shared by the worlds of one scenario.
+    transcript: everything that the viewer has received.
+    loop: the event loop that runs the scripts.
     """
 
     def __init__(self, scenario: Scenario, variant: int, checker: Noninterference) -> None:
