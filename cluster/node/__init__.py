@@ -1,43 +1,43 @@
-"""A node: connects the pump with clocks, sockets and a disk. Only this package knows all the others.
+"""The node process, which connects the node core to clocks, sockets and a disk. Only this package depends on all others.
 
-| file | what it does |
+| File | Purpose |
 |---|---|
-| `node.py` | starts and stops everything; begin here |
+| `node.py` | starts and stops all components; start reading here |
 | `assembly/` | builds the components of a node and wires them together |
-| `loop.py` | runs the turns of the pump, and carries out their writes, syncs (group commit), frames and deliveries |
-| `code_analysis.py` | does most of the work of compiling code in a thread |
-| `native_code.py` | compiles modules of WebAssembly in a child process, and keeps the result |
-| `stall_heartbeats.py` | sends heartbeats while one step of a turn takes long |
-| `own_clock.py` | logs that the clock of this machine is wrong |
+| `loop.py` | drives the node core, and performs its writes, syncs (group commit), sends and deliveries |
+| `code_analysis.py` | does most of the compilation of document code in a thread |
+| `native_code.py` | compiles WebAssembly modules in a child process, and caches the result |
+| `stall_heartbeats.py` | sends heartbeats while a long step blocks the event loop |
+| `own_clock.py` | logs the skew of this machine's clock |
 | `halt_log.py` | logs each halt of a replica |
-| `long_turns.py` | logs what the node did in a turn that took long |
-| `backend.py` | the node as the gateway sees it |
-| `membership/` | finds the cluster at start, follows who belongs to it |
-| `admin/` | answers operators |
-| `security.py` | what a node of a secure cluster has and a plain one has not |
-| `issuer_keys.py` | fetches the keys with which other issuers sign the tokens of users |
-| `system_document.py` | sends commands of the node itself, most of them to the system document |
-| `leader_transfer.py` | transfers leaderships before the node stops and while it is drained |
-| `client_spread.py` | asks clients to go to other nodes when this one has clearly more |
-| `guard.py` | interrupts author code that uses too much time or memory |
-| `poison.py` | finds commands that end the process or do not end |
-| `power_loss.py` | finds out whether the machine went down while the node ran |
-| `stuck_reads.py` | finds reads that end the process, and has them refused |
-| `public_pages.py` | which spaces may have pages for everybody |
-| `resource_usage.py` | measures disk and memory |
-| `disk_space.py` | says when the disk is too full for commands |
-| `open_files.py` | divides the files and sockets that the process may open |
-| `archiving.py`, `object_store.py` | stores in the archive what the pump ships; the client of its object store or folder |
-| `folder_objects.py` | creates the files of a folder |
-| `archive_reads.py` | reads there what the pump wants |
-| `retention.py` | deletes from the archive what is outdated |
-| `base_checks.py` | first reads the bases that replace it |
-| `node_metrics.py`, `call_times.py` | what the node has, does and did, in numbers; how long clients wait for answers |
-| `peer_packets.py` | how many packets to other nodes had to be sent again |
-| `handler_failures.py` | remembers, counts and logs failures of authors' code |
-| `labelled_metrics.py` | the same of each space, shard and peer |
-| `metrics.py` | these numbers for Prometheus |
-| `tracing.py`, `span_export.py` | which calls are recorded in traces; hands these to OpenTelemetry |
-| `divergence_hook.py` | test hook: makes documents diverge |
-| `meter_hook.py` | test hook: switches off the charges of the meter |
+| `long_turns.py` | logs what the node was doing during a slow turn |
+| `backend.py` | implements the gateway's interface to the node |
+| `membership/` | finds the cluster at startup, and tracks its members |
+| `admin/` | implements the admin API |
+| `security.py` | holds the credentials and TLS state of a node in a secure cluster |
+| `issuer_keys.py` | fetches the signing keys of OpenID Connect issuers |
+| `system_document.py` | sends the node's own commands, mostly to the system document |
+| `leader_transfer.py` | transfers leadership before shutdown and while the node is drained |
+| `client_spread.py` | rebalances client connections across nodes |
+| `guard.py` | interrupts document code that uses too much time or memory |
+| `poison.py` | detects commands that crash or hang the process |
+| `power_loss.py` | detects whether the machine went down while the node was running |
+| `stuck_reads.py` | detects and quarantines reads that hang the process |
+| `public_pages.py` | determines which spaces may serve public pages |
+| `resource_usage.py` | measures disk and memory usage |
+| `disk_space.py` | restricts writes as the disk fills up |
+| `open_files.py` | budgets the process's file descriptors |
+| `archiving.py`, `object_store.py` | uploads objects to the archive; the client for its object store or directory |
+| `folder_objects.py` | creates files atomically in an archive directory |
+| `archive_reads.py` | downloads objects from the archive |
+| `retention.py` | deletes expired objects from the archive |
+| `base_checks.py` | verifies a base backup before the objects that it replaces are deleted |
+| `node_metrics.py`, `call_times.py` | computes the node's gauges and counters; records call latency |
+| `peer_packets.py` | counts TCP retransmissions to each peer |
+| `handler_failures.py` | records, counts and logs failures of document code |
+| `labelled_metrics.py` | computes metrics per space, shard and peer |
+| `metrics.py` | exports the metrics to Prometheus |
+| `tracing.py`, `span_export.py` | samples calls for tracing; exports spans through OpenTelemetry |
+| `divergence_hook.py` | test hook: makes replicas diverge |
+| `meter_hook.py` | test hook: disables step metering |
 """

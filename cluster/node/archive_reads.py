@@ -1,8 +1,8 @@
-"""Reads the objects of the archive that the pump and operators want.
+"""Downloads archive objects for the node core and for admin calls.
 
-Clients wait for them. So they have threads of their own, and do not wait for what is being stored (`cluster.node.archiving`). A
-store that hangs may keep these threads: neither the pump nor the end of the node waits for them. When it answers again, they
-leave out what nobody waits for any more.
+Clients wait for these reads, so they run in their own threads and do not queue behind uploads (`cluster.node.archiving`). An
+unresponsive store can block these threads, but neither the node core nor shutdown waits for them. When the store recovers, the
+threads skip reads that are no longer needed.
 """
 
 from __future__ import annotations
@@ -22,13 +22,17 @@ from cluster.node.loop import NodeLoop
 from cluster.node.object_store import ObjectStore
 
 THREADS: Final = 8
-"""Objects that are read at a time. Almost all of the time goes by until the store answers."""
+"""The number of concurrent reads. A read spends almost all of its time waiting for the store."""
 PATIENCE_S: Final = 4.0
-"""Operators wait little longer for an answer of a node."""
+"""The timeout of a read for an admin call, slightly below the timeout of the call itself."""
 
 
 class ArchiveReads:
-    """archiver: that of the loop's pump. store: the folder of this cluster."""
+    """A thread pool that reads from the archive.
+
+    archiver: the archiver of the loop's node core.
+    store: this cluster's directory in the archive.
+    """
 
     def __init__(self, loop: NodeLoop, archiver: Archiver, store: ObjectStore) -> None:
         self._loop = loop
@@ -40,12 +44,12 @@ class ArchiveReads:
         loop.on_turn.append(self.begin)
 
     def begin(self) -> None:
-        """Have everything read that the pump has asked for since the last call."""
+        """Start the downloads that the node core has requested since the last call."""
         for download in self._archiver.take_downloads():
             self._put(partial(self._read, download))
 
     async def ask(self, question: Callable[[Objects], Any]) -> Any:
-        """Call a function with the archive. Raises what that does, and Unavailable if it takes too long."""
+        """Call a function with the archive in a thread. Propagates its exceptions, and raises Unavailable on timeout."""
         answer = self._event_loop.create_future()
         self._put(partial(self._call, question, answer))
         try:
@@ -60,12 +64,11 @@ class ArchiveReads:
         self._queue.put(job)
 
     def stop(self) -> None:
-        """Read nothing more."""
+        """Stop the threads once they have drained the queue."""
         for _ in range(self._threads):
             self._queue.put(None)
 
     def _run(self) -> None:
-        """What a thread does."""
         while (job := self._queue.get()) is not None:
             job()
 
@@ -80,7 +83,7 @@ class ArchiveReads:
             self._tell(_answer, answer, _outcome(lambda: question(self._store)))
 
     def _tell(self, told: Callable[..., None], *what: object) -> None:
-        with contextlib.suppress(RuntimeError):  # the event loop has ended meanwhile
+        with contextlib.suppress(RuntimeError):  # the event loop has been closed
             self._event_loop.call_soon_threadsafe(told, *what)
 
     def _answered(self, download: Download, content: object) -> None:
@@ -88,7 +91,7 @@ class ArchiveReads:
 
 
 def _outcome(work: Callable[[], object]) -> object:
-    """What it returns, or the exception."""
+    """Return the result of `work`, or the exception that it raises."""
     try:
         return work()
     except Exception as error:
@@ -97,7 +100,7 @@ def _outcome(work: Callable[[], object]) -> object:
 
 def _answer(answer: asyncio.Future[Any], outcome: object) -> None:
     if answer.done():
-        return  # nobody waits any more
+        return  # the caller has timed out or was cancelled
     if isinstance(outcome, Exception):
         answer.set_exception(outcome)
     else:

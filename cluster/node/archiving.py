@@ -1,7 +1,7 @@
-"""Stores what the pump ships in the archive, from a thread.
+"""Uploads the node core's objects to the archive from a background thread.
 
-A store may be slow or away, and a disk may hang for ever. Nobody waits for it: no turn, no start and no stop of the node. So
-the thread is a daemon, and the pump hears of a failure even if the thread does not come back.
+A store can be slow or unreachable, and a disk can hang indefinitely. Turns, startup and shutdown must never wait for either.
+The thread is therefore a daemon, and a timeout reports the failure to the node core even if the thread never returns.
 """
 
 from __future__ import annotations
@@ -24,18 +24,23 @@ from cluster.node.loop import NodeLoop
 from cluster.node.object_store import Created, ObjectStore
 
 ARCHIVE_PROTOCOL_VERSION: Final = 2
-"""The first protocol version whose nodes understand how far the archive is."""
+"""The first peer protocol version that carries the progress of the archive."""
 LOOK_EVERY_S: Final = 24 * 3600.0
-"""How often a node looks what the store does with deleted objects: somebody may change the bucket."""
+"""How often a node checks whether the store retains deleted objects, because a bucket can be reconfigured."""
 PATIENCE_S: Final = 180.0
-"""The client of a store answers or fails sooner. Only a folder on a disk that hangs does neither."""
+"""The upload timeout. An object store client returns or fails sooner, so only a directory on a hung disk reaches it."""
 _log = logging.getLogger(__name__)
 
 Outcome = Created | Exception
 
 
 class Archiving:
-    """archiver: that of the loop's pump. store: the folder of this cluster. deletes: whether anything is ever deleted there."""
+    """The background uploader of a node's archive objects.
+
+    archiver: the archiver of the loop's node core.
+    store: this cluster's directory in the archive.
+    deletes: whether retention deletes objects from the archive.
+    """
 
     def __init__(self, loop: NodeLoop, archiver: Archiver, store: ObjectStore, *, deletes: bool = False) -> None:
         self._loop = loop
@@ -44,20 +49,20 @@ class Archiving:
         self._event_loop = asyncio.get_running_loop()
         self._queue: SimpleQueue[Upload | None] = SimpleQueue()
         self._queued: set[str] = set()
-        """Names of the objects that the thread has."""
+        """The names of the objects that the thread has yet to finish."""
         self._awaited: set[str] = set()
-        """Names of those that the pump waits for. It has given up the others."""
+        """The names of the objects that the node core is waiting for. Other queued uploads have timed out."""
         self._patience: asyncio.TimerHandle | None = None
         self._keys_checked = False
         self._looks_at_s = 0.0 if deletes else math.inf
-        """When to look again what the store does with deleted objects."""
+        """When to next check whether the store retains deleted objects."""
         self._checked = False
         self._end_logged = False
         loop.on_turn.append(self.begin)
         threading.Thread(target=self._run, name="archive", daemon=True).start()
 
     def begin(self) -> None:
-        """Have everything stored that the pump has shipped since the last call."""
+        """Queue the uploads that the node core has produced since the last call."""
         self._log_end()
         for upload in self._archiver.take_uploads():
             self._awaited.add(upload.name)
@@ -68,7 +73,7 @@ class Archiving:
                 self._be_patient()
 
     def stop(self) -> None:
-        """Store nothing more. What is on its way may arrive or not: the next start does not count on it."""
+        """Stop uploading. Uploads in flight may or may not complete; the next start does not rely on them."""
         if self._patience is not None:
             self._patience.cancel()
         self._queue.put(None)
@@ -96,7 +101,7 @@ class Archiving:
             self._tell(name, Unavailable(f"no answer for {PATIENCE_S:.0f} s"))
 
     def _tell(self, name: str, outcome: Outcome) -> None:
-        """Tell the pump, and the log if the store begins or ends to fail."""
+        """Report an upload's outcome to the node core, and log when the store starts failing or recovers."""
         uploads = self._archiver.uploads
         failed = bool(uploads.trouble)
 
@@ -122,7 +127,7 @@ class Archiving:
             _log.info("the archive takes objects again", log_event("archive_works"))
 
     def _log_end(self) -> None:
-        """Log once that the pump ships nothing more, and stop waiting for the store."""
+        """Log once that the node core has stopped archiving, and stop waiting for the store."""
         if (ended := self._archiver.uploads.ended) and not self._end_logged:
             self._end_logged = True
             self._awaited.clear()
@@ -137,15 +142,15 @@ class Archiving:
                 outcome = self._create(upload)
             except Exception as error:
                 outcome = error
-            with contextlib.suppress(RuntimeError):  # the event loop has ended meanwhile
+            with contextlib.suppress(RuntimeError):  # the event loop has been closed
                 self._event_loop.call_soon_threadsafe(self._answered, upload.name, outcome)
             if isinstance(outcome, Created) and time.monotonic() >= self._looks_at_s:
                 self._looks_at_s = time.monotonic() + LOOK_EVERY_S
-                with contextlib.suppress(Exception):  # nobody knows, as before; without this thread nothing is stored
+                with contextlib.suppress(Exception):  # a failed probe must not kill the only upload thread
                     self._archiver.uploads.keeps_versions = self.store.keeps_versions()
 
     def _create(self, upload: Upload) -> Created:
-        if not self._keys_checked or upload.name == IDENTITY:  # an archive that was emptied has lost its `key` too
+        if not self._keys_checked or upload.name == IDENTITY:  # an emptied archive has also lost its `key` object
             self.store.check_keys()
             self._keys_checked = True
         body = upload.encode()
@@ -155,7 +160,7 @@ class Archiving:
         return created
 
     def _check(self, name: str, body: bytes) -> None:
-        """Store the first object of a process again. Some services ignore that it may be created only."""
+        """Upload the process's first object again, to detect services that ignore conditional writes."""
         with contextlib.suppress(Unavailable):
             again = self.store.create(name, body)
             self._checked = True

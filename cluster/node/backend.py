@@ -1,4 +1,4 @@
-"""The node as the gateway sees it: brings operations of clients to the pump, and calls of operators to `admin`."""
+"""The gateway's interface to the node: passes client operations to the node core, and admin calls to `admin`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class NodeStream:
-    """One client's stream. Operations wait for the loop's next turn, which takes all of them."""
+    """A stream of operations into the node core. The loop's next turn processes all submitted operations together."""
 
     follow: Follow | None = None
 
@@ -34,12 +34,12 @@ class NodeStream:
         self._loop.on_client(lambda: self._loop.core.streams.grant(self._number, watch, credit_bytes))
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        """See `cluster.gateway.backend.Stream`: a part is a shard here."""
+        """Implements `cluster.gateway.backend.Stream`. `part` is a shard ID."""
         self._loop.core.streams.submit_to(self._number, ShardId(part), operation, monotonic_ms())
         self._loop.wake()
 
     def submit_to_node(self, node: NodeId, operation: Operation) -> None:
-        """Submit a call of an operator to a node, whatever it leads."""
+        """Submit an admin call to a specific node, regardless of which shards it leads."""
         self._loop.core.streams.submit_to_node(self._number, node, operation, monotonic_ms())
         self._loop.wake()
 
@@ -52,13 +52,13 @@ class NodeStream:
 
 
 class ClientStream(NodeStream):
-    """A stream whose answers somebody outside of the node waits for."""
+    """An external client's stream, which also records the latency of each call."""
 
     def __init__(self, loop: NodeLoop, deliver: Deliver, times: CallTimes) -> None:
         self._calls = OpenCalls(times)
 
         def answered(events: list[Reply | Delta]) -> None:
-            if self._calls.any:  # pages that only watch are told a thousand things a second
+            if self._calls.any:  # a watch-only stream can receive a thousand events per second
                 self._calls.answered(events, monotonic_ms())
             deliver(events)
 
@@ -70,7 +70,7 @@ class ClientStream(NodeStream):
 
 
 class NodeBackend:
-    """`cluster.gateway.backend.Backend` of a real node."""
+    """The implementation of `cluster.gateway.backend.Backend` for a real node."""
 
     def __init__(
         self,
@@ -108,10 +108,12 @@ class NodeBackend:
 async def run_operation(
     loop: NodeLoop, operation: Operation, timeout_ms: float, shard: ShardId | None = None, node: NodeId | None = None
 ) -> Reply:
-    """Run one operation of the node itself and return its reply.
+    """Run one operation on the node's own behalf and return its reply.
 
-    shard: the shard whose leader gets it; if not given, that of the operation's document. node: a node that gets it instead.
-    Raises TimeoutError; whether the operation had an effect is then unknown.
+    shard: the shard whose leader receives it; by default, the shard of the operation's document.
+    node: a node that receives it instead.
+
+    Raises TimeoutError, in which case the operation may or may not have taken effect.
     """
     answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
 

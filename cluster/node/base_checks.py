@@ -1,7 +1,7 @@
-"""Reads a base and everything that it depends on, before retention deletes what the base replaces.
+"""Verifies a base backup and its dependencies before retention deletes the objects that it replaces.
 
-Older bases and log entries can hold the only other copy of a record, of a shelved document, or of code. They hold no large
-files, so those are not read.
+Older bases and log entries can hold the only other copy of a checkpoint, a cold document or a bundle. They hold no large files,
+so large files are not verified.
 """
 
 from __future__ import annotations
@@ -21,16 +21,20 @@ from cluster.storage.keys import document_of
 
 
 class BaseChecks:
-    """The checks of one run of retention. Code that several bases share is read once, and so are packs with a digest."""
+    """The verifier of base backups for one retention run.
+
+    It reads shared bundles, and packs that have a digest, only once.
+    """
 
     def __init__(self, archive: Archive) -> None:
         self._archive = archive
         self._packs: set[str] = set()
 
     def read(self, base: BaseName, end: BaseEnd) -> Iterator[tuple[str, ArchiveDamaged | None]]:
-        """Each record object and pack of a base, with its damage.
+        """Yield the name of each checkpoint object and pack of a base, with an error if it is corrupt.
 
-        Raises ArchiveDamaged if code is damaged or missing. No older base helps then: its copy is in the system shard's log.
+        Raises ArchiveDamaged if a bundle is corrupt or missing. An older base cannot help then, because the other copy of a
+        bundle is in the system shard's log.
         """
         archive, codes = self._archive, self._codes
         stubs = []
@@ -52,6 +56,6 @@ class BaseChecks:
 
     @cached_property
     def _codes(self) -> set[bytes]:
-        """The hashes of all bundles, once each has been read. Later commands may need those that no base names."""
+        """The hashes of all bundles, each verified by reading it. Later commands may need bundles that no base references."""
         hashes = {code_name(code_hash): code_hash for code_hash in sorted(self._archive.codes)}
         return {SYSTEM_CODE, *[hashes[name] for name, _ in sound(self._archive.bundles(hashes))]}

@@ -1,7 +1,7 @@
-"""How long clients wait for answers: from the arrival of a call at this node to its answer, wherever the document is led.
+"""Records call latency, from a call's arrival at this node to its response, wherever the shard's leader is.
 
-Durations are counted in ranges, each a fifth longer than the one before. So a percentile is off by a tenth at most, and the
-counts of several nodes can be added up.
+Latencies are counted in exponential buckets, each about a fifth wider than the previous one. Percentiles are therefore accurate
+to about a tenth, and the counts of several nodes can be summed.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ RANGES_PER_OCTAVE: Final = 4
 OCTAVES: Final = 22
 FIRST_MS: Final = 0.03125
 BOUNDS_MS: Final = [FIRST_MS * 2 ** (place / RANGES_PER_OCTAVE) for place in range(OCTAVES * RANGES_PER_OCTAVE + 1)]
-"""The longest duration of each range, from 31 µs to two minutes. The last range has no end."""
+"""The upper bound of each bucket, from 31 µs to two minutes. One more bucket holds all longer durations."""
 
 
 class CallTimes:
-    """Of all client streams of a node. total_ms: of all calls together. refused: how many could not be taken when they came,
-    because there was no leader, no room or no quorum. They are not among the others: a refusal is quick.
+    """A latency histogram, such as the one for all client calls of a node.
+
+    total_ms: the sum of all recorded latencies.
+    refused: the number of calls rejected with a retryable error (no leader, capacity or quorum). They are excluded from the
+    histogram, because fast rejections would skew it.
     """
 
     def __init__(self) -> None:
@@ -33,7 +36,7 @@ class CallTimes:
         self.refused = 0
 
     def note(self, took_ms: float, count: int, now_ms: float) -> None:
-        """So many calls took so long, and are answered now."""
+        """Record `count` calls that have just completed with a latency of `took_ms`."""
         place = bisect_left(BOUNDS_MS, took_ms)
         self._counts[place] += count
         self.total_ms += took_ms * count
@@ -41,7 +44,7 @@ class CallTimes:
         recent[place] = recent.get(place, 0) + count
 
     def percentile(self, part: float, now_ms: float) -> tuple[int, float]:
-        """How many calls were answered in the last seconds, and how long this part of them took at most."""
+        """Return the number of recent calls, and their latency at the quantile `part`."""
         counts: Counter[int] = Counter()
         for recent in self._recent.recent(now_ms / 1000)[1]:
             counts.update(recent)
@@ -53,12 +56,12 @@ class CallTimes:
         return 0, 0.0
 
     def ranges(self) -> list[tuple[float, int]]:
-        """The longest duration and the number of calls of each range that has any."""
+        """Return the upper bound and the count of each non-empty bucket."""
         longest = [*BOUNDS_MS, 2 * BOUNDS_MS[-1]]
         return [(ms, count) for ms, count in zip(longest, self._counts, strict=True) if count]
 
     def cumulated(self) -> Iterator[tuple[float, int]]:
-        """As Prometheus has it: seconds, and how many calls took no longer. One for each octave is enough there."""
+        """Yield cumulative buckets for Prometheus as (seconds, count), one for each doubling of the latency."""
         total = 0
         for place, count in enumerate(self._counts):
             total += count
@@ -69,7 +72,7 @@ class CallTimes:
 
 
 class OpenCalls:
-    """The calls of one stream that wait for their answer."""
+    """A tracker of the in-flight calls of one stream, which records their latency when they complete."""
 
     def __init__(self, times: CallTimes) -> None:
         self._times = times
@@ -77,19 +80,19 @@ class OpenCalls:
 
     @property
     def any(self) -> bool:
-        """Whether there are some."""
+        """Whether any call is in flight."""
         return bool(self._since_ms)
 
     def since_ms(self, call: int, now_ms: float) -> float:
-        """When a call came that is not answered yet."""
+        """Return the arrival time of an in-flight call."""
         return self._since_ms.get(call, now_ms)
 
     def arrived(self, operations: Sequence[Operation], now_ms: float) -> None:
-        """These came together."""
+        """Record the arrival of a batch of calls."""
         self._since_ms.update(dict.fromkeys([operation.id for operation in operations], now_ms))
 
     def answered(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
-        """These leave together. Replies come last, so deltas cost nothing."""
+        """Record the replies in a batch of events. Replies come last in a batch, so deltas are never scanned."""
         together, count = now_ms, 0
         for event in reversed(events):
             if type(event) is not Reply:

@@ -1,6 +1,6 @@
-"""Keeps clients spread over the nodes, by the rule of `cluster.session.spreading`.
+"""Rebalances client connections across nodes, using the policy in `cluster.session.spreading`.
 
-Nobody is moved while the cluster changes or this node does not reach all leaders: clients have enough to bear then.
+To avoid further disruption, no client is moved while the cluster is changing or this node cannot reach all leaders.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from cluster.placement.rules import PlacementRules
 from cluster.placement.view import Liveness
 
 LOOK_EVERY_S: Final = 30.0
-"""Longer than gossip takes to spread what the last moves have changed."""
+"""Longer than gossip needs to propagate the effect of the previous round."""
 
 
 def other_gateways(nodes: Iterable[NodeStatus], own: NodeId, avoided: Collection[NodeId]) -> list[tuple[str, int]]:
-    """The gateways that may get clients, and how many each has. avoided: nodes that are drained or will leave."""
+    """Return the address and client count of each gateway that may receive clients.
+
+    avoided: nodes that are drained or leaving.
+    """
     return [
         (each.client_address, each.load.clients)
         for each in nodes
@@ -36,7 +39,7 @@ def other_gateways(nodes: Iterable[NodeStatus], own: NodeId, avoided: Collection
 def is_calm(
     nodes: Collection[NodeStatus], liveness: Mapping[NodeId, tuple[Liveness, float]], now_ms: float, rules: PlacementRules
 ) -> bool:
-    """Whether the cluster has no other worries: most nodes are there, none came lately, and what went was replaced since."""
+    """Whether the cluster is stable: most nodes are alive, none came up recently, and failed nodes are past replacement."""
     away = sum(each.state is not State.ALIVE for each in nodes)
     return away <= len(nodes) * rules.away_share_max and all(
         now_ms - since_ms >= (rules.balance_after_ms if state is Liveness.ALIVE else rules.dead_after_ms)
@@ -45,9 +48,9 @@ def is_calm(
 
 
 async def keep_clients_spread(gateway: Gateway, others: Callable[[], Sequence[tuple[str, int]]]) -> None:
-    """Ask clients to go on at other gateways whenever this one has clearly more. Runs for ever.
+    """Redirect clients whenever this gateway has significantly more than the others. Runs until cancelled.
 
-    others: see `other_gateways`. Empty while nobody is to be moved.
+    others: returns the result of `other_gateways`, or nothing while clients must not be moved.
     """
     while True:
         await asyncio.sleep(LOOK_EVERY_S)

@@ -1,7 +1,7 @@
-"""Analyses code in a thread, while the loop serves documents.
+"""Analyses document code in a thread while the loop keeps serving.
 
-The thread and the loop share the interpreter's lock. The loop asks for it after each system call, so the thread has to give it
-up soon: `SWITCH_S` is how long the loop waits for it at most, unless the thread is inside a single long call.
+The thread and the loop share the GIL. The loop reacquires it after each system call, so the thread must yield quickly.
+`SWITCH_S` bounds the loop's wait, unless the thread is inside a single long call.
 """
 
 from __future__ import annotations
@@ -24,15 +24,19 @@ from cluster.node.loop import NodeLoop
 from cluster.node.native_code import NativeCode
 
 SWITCH_S: Final = 0.0005
-"""Python's default is ten times as long."""
+"""A tenth of Python's default switch interval."""
 PATIENCE_S: Final = 8.0
-"""Clients wait ten seconds for an answer."""
+"""Below the client timeout of ten seconds."""
 _log = logging.getLogger(__name__)
 Result = TypeVar("Result")
 
 
 class CodeAnalysis:
-    """loader: that of the loop's pump, which says what is wanted. native: compiles modules of WebAssembly."""
+    """The background analyser of the bundles that the node core needs to load.
+
+    loader: the node core's loader, which lists the bundles to analyse.
+    native: the compiler for WebAssembly modules.
+    """
 
     def __init__(self, loop: NodeLoop, loader: AnalysedLoader, native: NativeCode) -> None:
         self.loader = loader
@@ -44,7 +48,7 @@ class CodeAnalysis:
         sys.setswitchinterval(SWITCH_S)
 
     def begin(self) -> None:
-        """Have everything analysed that is wanted since the last call."""
+        """Start analysing the bundles that were requested since the last call."""
         for code_hash, bundle in self.loader.take_wanted().items():
             task = asyncio.create_task(self._analyse(code_hash, bundle))
             self._tasks.add(task)
@@ -60,12 +64,12 @@ class CodeAnalysis:
             except Exception:
                 _log.exception(
                     "the code %(code)s cannot be analysed", log_event("code_not_analysed", code=code_hash.hex())
-                )  # whoever loads the bundle gets the error
+                )  # the error recurs for the caller that loads the bundle
         self.loader.analysed(code_hash, analysis)
         self._loop.on_analysed(code_hash)
 
     async def _prepare(self, code_hash: bytes, bundle: bytes) -> Loadable:
-        """Do everything for code that takes long. Raises InvalidBundle or TooLarge."""
+        """Do the slow part of loading a bundle. Raises InvalidBundle or TooLarge."""
         run = partial(asyncio.get_running_loop().run_in_executor, self._thread)
         files = await run(decode, bundle)
         if files.manifest:
@@ -73,8 +77,9 @@ class CodeAnalysis:
         return await run(analyse, bundle)
 
     async def run_long(self, work: Callable[[], Result]) -> Result:
-        """`NodeLoop.run_long` for work that may need code: it is done again when the code is analysed. Raises CodeMissing if
-        that takes longer than callers wait. It goes on, so they can come again.
+        """Call `NodeLoop.run_long` for work that may need code, and retry once the code is analysed.
+
+        Raises CodeMissing after `PATIENCE_S`. The analysis continues, so the caller can retry.
         """
         until = asyncio.get_running_loop().time() + PATIENCE_S
         while True:
@@ -83,14 +88,14 @@ class CodeAnalysis:
             except CodeMissing:
                 self.begin()
                 if not self._tasks:
-                    raise  # its bundle is not on this node yet
+                    raise  # the bundle has not reached this node yet
                 left_s = until - asyncio.get_running_loop().time()
                 if left_s <= 0:
                     raise
                 await asyncio.wait(self._tasks, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
 
     def stop(self) -> None:
-        """End what is in progress. The thread ends with the code that it is at."""
+        """Cancel pending analyses. The thread exits after finishing its current bundle."""
         for task in self._tasks:
             task.cancel()
         self._thread.shutdown(wait=False, cancel_futures=True)

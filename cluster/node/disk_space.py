@@ -1,18 +1,16 @@
-"""Knows how much room the disk has, and what this node may still write.
+"""Monitors free disk space, and restricts the node's writes in stages as the disk fills up.
 
-    room < disk_free_bytes_min    The node refuses commands (`cluster.core.clients.routes`), and `cluster.placement.leaders`
-                                  gives its leaderships to others. It cuts its logs (`cluster.core.replicas.log_retention`),
-                                  and the
-                                  storage engine gives back the room of what is deleted (`RocksEngine.reclaim`).
-    room < 2 * the reserve        It takes no snapshots either, proposes no commands (`NodeCore.set_room`), and takes entries
-    only
-                                  if a shard needs them, a part of the room at a time (`NodeCore.take_entries`).
-    room < the reserve / 2        It takes no commands in entries, and applies none unless a client needs that.
-    a write does not fit          The storage engine writes to its reserve, which is enough for votes
-                                  (`cluster.storage.reserve_log`).
+    free < disk_free_bytes_min    The node rejects commands (`cluster.core.clients.routes`), gives up leadership
+    (`cluster.placement.leaders`) and truncates its logs (`cluster.core.replicas.log_retention`). The storage engine reclaims
+    the space of deleted data (`RocksEngine.reclaim`).
+    free < 2 * the reserve        The node also rejects snapshots and proposes no commands (`NodeCore.set_room`). It accepts
+    entries only if a shard needs them, and only for a fraction of the free space at a time (`NodeCore.take_entries`).
+    free < the reserve / 2        The node accepts no entries with commands, and applies commands only if a client needs them.
+    a write does not fit          The storage engine writes to the disk reserve, which is enough for votes
+    (`cluster.storage.reserve_log`).
 
-The room includes the reserve. Reads go on all the time. If the reserve is full too, the node ends, and begins again when there
-is room (`cluster.cli.node_process`).
+Free space includes the disk reserve. Reads continue at every stage. If the reserve also fills up, the node stops, and restarts
+when space is available (`cluster.cli.node_process`).
 """
 
 from __future__ import annotations
@@ -25,32 +23,34 @@ from cluster.ids import NodeId
 from cluster.storage.rocks import MIB, RocksSettings
 
 RESERVE_BYTES_MAX: Final = 128 * MIB
-"""As much as the write-ahead logs may take: a recovery moves what they hold to table files."""
+"""The maximum size of the write-ahead logs, whose contents a recovery moves to table files."""
 MEMTABLE_SHARE: Final = 1 / 16
-"""Memtables take at most this share of the disk."""
+"""The maximum size of the memtables, as a fraction of the disk."""
 MEMTABLE_BYTES_MIN: Final = 8 * MIB
 TIDY_SHARE: Final = 5 / 4
-"""With less than so many times the reserve, nothing is written to make room: it might not fit."""
+"""Below this multiple of the reserve, the node does not reclaim space, because the writes that this requires might not fit."""
 TIDY_AFTER_MS: Final = 1_000.0
-"""Nor before the disk was short of room for so long. Another program that is just filling it would take what that needs."""
+"""How long space must be low before the node reclaims any. A program that is still filling the disk would use up the space that
+reclaiming needs.
+"""
 ENTRIES_SHARE: Final = 1 / 8
-"""A node without room takes entries for this share of what it has beyond half of its reserve, until it looks again. Some looks
-later, to apply them takes as much again.
+"""The budget for entries between two checks of an exhausted disk, as a fraction of the free space above half the reserve.
+Applying those entries later takes the same amount again.
 """
 LOOK_EVERY_MS: Final = 50.0
 LOOK_EVERY_BYTES: Final = MIB // 2
-"""The disk is looked at again after this time, or after this many written bytes. RocksDB allocates some megabytes of its log
-beforehand. A node that notices in time that another program has filled the disk still has them for what is on its way.
+"""Free space is checked after `LOOK_EVERY_MS` or after this many written bytes. RocksDB preallocates several megabytes of its
+log, which leaves space for in-flight writes if the node notices early that another program has filled the disk.
 """
 
 
 def reserve_bytes(free_bytes_min: int) -> int:
-    """The size of the reserve of a node."""
+    """Return the size of a node's disk reserve."""
     return min(RESERVE_BYTES_MAX, free_bytes_min // 4)
 
 
 def engine_settings(free_bytes_min: int, disk_bytes: int, open_files_max: int) -> RocksSettings:
-    """The settings of the storage engine for a disk of this size."""
+    """Return the storage engine settings for a disk of this size."""
     usual = RocksSettings()
     memtables = min(usual.memtable_bytes, max(MEMTABLE_BYTES_MIN, int(disk_bytes * MEMTABLE_SHARE)))
     return RocksSettings(
@@ -62,12 +62,16 @@ def engine_settings(free_bytes_min: int, disk_bytes: int, open_files_max: int) -
 
 
 class DiskSpace:
-    """What the disk has room for. room: measures it; see `RocksEngine.room`. free_bytes_min: the setting. reclaim: makes more
-    of it; see `RocksEngine.reclaim`. scrub: is called while there is enough; see `RocksEngine.scrub`.
+    """A monitor of free disk space that decides what the node may still write.
 
-    refusal: why commands are refused now; empty while there is room. exhausted: why nothing is logged any more, else empty.
-    entries_bytes: how much is logged then nevertheless, before the next look, because shards need it. may_tidy: whether there
-    is too little room, but enough to write what makes more.
+    room: measures the free space; see `RocksEngine.room`.
+    free_bytes_min: the setting `disk_free_bytes_min`.
+    reclaim: frees space; see `RocksEngine.reclaim`.
+    scrub: called while there is enough space; see `RocksEngine.scrub`.
+    refusal: why commands are being rejected, or empty.
+    exhausted: why the node has stopped appending to its logs, or empty.
+    entries_bytes: how many bytes of entries that shards need it may still append before the next check.
+    may_tidy: whether space is low, but sufficient for the writes that reclaim more.
     """
 
     def __init__(
@@ -90,15 +94,15 @@ class DiskSpace:
         self.entries_bytes = 0
         self.may_tidy = False
         self._short_ms: float | None = None
-        """Since when there is too little room, but enough to make more."""
+        """Since when space has been low, but sufficient to reclaim more."""
 
     def wrote(self, count: int) -> None:
-        """Count bytes that were written."""
+        """Count written bytes toward the next check."""
         self._written += count
 
     def told_mib(self, free_mib: int | None) -> int | None:
-        """What other nodes are told of a measured figure. They judge by it whether this node takes commands, so a rounded one
-        may not contradict what it does.
+        """Return the free space to gossip. Peers infer from it whether this node accepts commands, so the rounded value is
+        clamped to agree with the node's behaviour.
         """
         if free_mib is None:
             return None
@@ -106,11 +110,11 @@ class DiskSpace:
         return min(free_mib, max(0, least - 1)) if self.refusal else max(free_mib, least)
 
     def is_due(self, now_ms: float) -> bool:
-        """Whether so much was written, or so much time has passed, that the disk must be looked at again."""
+        """Whether enough bytes were written, or enough time has passed, for another check."""
         return self._written >= LOOK_EVERY_BYTES or now_ms - self._looked_ms > LOOK_EVERY_MS
 
     def look(self, now_ms: float) -> None:
-        """Measure the room, and make more if it is too little. If the disk does not tell, everything is as before."""
+        """Measure the free space, and reclaim some if it is low. If the measurement fails, keep the previous state."""
         self._looked_ms, self._written = now_ms, 0
         with contextlib.suppress(OSError):
             room, least = self._room(now_ms), self._free_bytes_min

@@ -1,8 +1,8 @@
-"""TEST HOOK, off unless configured: makes documents of this node diverge from their other replicas.
+"""Test hook, off by default: makes this node's replicas of documents diverge from the others.
 
-Where a payload contains the marker, handlers on this node see another text instead, as a handler would that reads the
-environment of its process. Handlers on other nodes see what was sent. So a test can watch the divergence being found and
-healed.
+If a payload contains the marker, handlers on this node see a different string in its place, as if they had read the process's
+environment. Handlers on other nodes see the original payload. Tests use this to observe how divergence is detected and
+repaired.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from cluster.ids import DocumentId, NodeId
 
 
 def loader_for(node: NodeId, hook: str) -> BundleLoader:
-    """The loader of a node. hook: the setting `divergence_hook`, `node,node:marker`; empty when the hook is off."""
+    """Return a node's bundle loader. hook: the setting `divergence_hook`, as `node,node:marker`, or empty if it is off."""
     nodes, _, marker = hook.partition(":")
     return LeakingLoader(marker, lambda: node) if marker and node in nodes.split(",") else BundleLoader()
 
 
 class LeakingInstance(DocumentInstance):
-    """A document whose handlers see `leak` where the command says `marker`."""
+    """A document instance that replaces `marker` in each payload with the result of `leak`."""
 
     __slots__ = ("leak", "marker")
     leak: Callable[[], str]
@@ -39,7 +39,7 @@ class LeakingInstance(DocumentInstance):
 
 
 class LeakingProgram(DocumentProgram):
-    """Creates and loads `LeakingInstance` for any document class."""
+    """A program that creates and loads a `LeakingInstance` for any document class."""
 
     __slots__ = ("leak", "marker")
     leak: Callable[[], str]
@@ -60,7 +60,10 @@ class LeakingProgram(DocumentProgram):
 
 
 class LeakingLoader(BundleLoader):
-    """Loads bundles as `LeakingProgram`. leak: returns the text that handlers see, without characters that JSON escapes."""
+    """A bundle loader that makes documents diverge by loading them as `LeakingProgram`.
+
+    leak: returns the string that replaces the marker. It must not contain characters that JSON escapes.
+    """
 
     __slots__ = ("_leak", "_marker")
 

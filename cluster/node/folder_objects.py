@@ -1,9 +1,10 @@
-"""Creates the files of an archive that is a folder.
+"""Creates files atomically in an archive that is a local or mounted directory.
 
-The client of object stores does this with hard links, which SMB, FAT and many file systems in user space lack. There a second
-file beside the object says who may create it. The client never lists files whose names end like these: `#` and a number.
+The object store library relies on hard links, which SMB, FAT and many FUSE file systems do not support. On those, a lock file
+next to the object grants the right to create it. The library never lists such files, because their names end with `#` and a
+number.
 
-Invariant: a file appears whole under its name, also after a power cut, and never replaces another one.
+Invariant: a file appears complete under its name, even after a power loss, and never replaces another file.
 """
 
 from __future__ import annotations
@@ -17,21 +18,21 @@ from pathlib import Path
 from typing import Final
 
 NO_LINKS: Final = frozenset((errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS))
-"""What systems answer where there are no hard links."""
+"""The error codes of file systems that do not support hard links."""
 DRAFTS_KEPT_S: Final = 600.0
 _DRAFT: Final = "draft#"
 
 
 def create_file(path: Path, body: bytes, drafts: Path) -> bool:
-    """Whether the file is new. False if there is one of this name. Raises OSError.
+    """Create a file, and return False if it already exists. Raises OSError.
 
-    drafts: the folder in which files are written before they get their names. All writers use the same, so each finds what a
-    killed one has left. No erasure would reach that.
+    drafts: the directory for temporary files. All writers share it, so any of them can remove the leftovers of a killed writer,
+    which erasure would otherwise miss.
     """
     drafts.mkdir(exist_ok=True)
     try:
         with _draft(drafts, body) as staged:
-            _remove_drafts(drafts, staged.stat().st_mtime - DRAFTS_KEPT_S)  # by the clock of the file server
+            _remove_drafts(drafts, staged.stat().st_mtime - DRAFTS_KEPT_S)  # uses the file server's clock
             return _give_name(staged, path)
     except OSError as error:
         if error.errno != errno.EXDEV:
@@ -42,20 +43,20 @@ def create_file(path: Path, body: bytes, drafts: Path) -> bool:
 
 @contextmanager
 def _draft(folder: Path, body: bytes) -> Iterator[Path]:
-    """A file with these bytes on disk, under a name that lasts until the block ends."""
+    """Write `body` durably to a temporary file that exists until the block ends."""
     staged = folder / f"{_DRAFT}{secrets.randbits(63)}"
     try:
         with staged.open("wb") as file:
             file.write(body)
             file.flush()
-            os.fsync(file.fileno())  # or a power cut may keep the name without the bytes
+            os.fsync(file.fileno())  # otherwise a power loss could keep the name but lose the contents
         yield staged
     finally:
         staged.unlink(missing_ok=True)
 
 
 def _give_name(staged: Path, path: Path) -> bool:
-    """Whether the draft has got this name. False if it is taken."""
+    """Publish a temporary file under `path`, and return False if that already exists."""
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
         os.link(staged, path)
@@ -69,15 +70,15 @@ def _give_name(staged: Path, path: Path) -> bool:
 
 
 def _remove_drafts(folder: Path, before_s: float) -> None:
-    """Remove the drafts that were last written before this time. If a writer is only that slow, it fails and tries again."""
+    """Remove temporary files last modified before `before_s`. A writer that is merely slow then fails and retries."""
     for draft in folder.glob(f"{_DRAFT}*"):
-        with suppress(FileNotFoundError):  # another writer was faster
+        with suppress(FileNotFoundError):  # another writer removed it first
             if draft.stat().st_mtime < before_s:
                 draft.unlink()
 
 
 def _create_alone(staged: Path, path: Path) -> bool:
-    """The same without links: only the process that makes the file `claim` renames anything to this name."""
+    """Publish a temporary file without hard links. Only the process that creates the lock file may rename to `path`."""
     claim = path.with_name(f"{path.name}#0")
     try:
         os.close(os.open(claim, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))

@@ -1,11 +1,11 @@
-"""Interrupts author code that uses far more CPU time or memory than its steps explain.
+"""Interrupts document code that uses far more CPU time or memory than its metered steps account for.
 
-The meter bounds a command only if every price is right. The guard does not depend on prices: a timer of the process's CPU time
-looks at the running code every `LOOK_MS`, and raises `Interrupt` inside it. An idle node gets no signal, and a command that
-ends between two looks is never measured.
+The meter bounds a command only if every operation is priced correctly. The guard does not depend on prices: a CPU-time timer
+inspects the running code every `LOOK_MS`, and raises `Interrupt` inside it. An idle node receives no signals, and a command
+that finishes between two checks is never measured.
 
-Python runs a signal handler only between two bytecodes. For a single call into C that does not return, a second timer has the
-kernel end the process, after it has written the stack to a file (`cluster.node.poison`).
+Python runs signal handlers only between bytecodes. If a single call into C never returns, a second timer makes the process
+write its stack to a file and terminate (`cluster.node.poison`).
 """
 
 from __future__ import annotations
@@ -25,17 +25,18 @@ from cluster.documents.runaways import Interrupt, is_authors
 
 LOOK_MS: Final = 50
 STEP_MS: Final = 0.008
-"""The time that each charged step adds to the limit: more than twice that of the slowest step in `moot bench steps`, so code
-that fits its budget is not interrupted. A default budget then still ends before the watchdog ends the process."""
+"""The time that each charged step adds to the limit. It is more than twice the slowest step in `moot bench steps`, so code
+within its budget is not interrupted, yet a default budget runs out before the watchdog kills the process.
+"""
 STUCK_SIGNAL: Final = signal.SIGPROF
-"""The signal that ends a process which is stuck in C."""
+"""The signal that terminates a process that is stuck in C."""
 
 
 class Guard:
-    """The guard of one process. It does nothing until it is installed.
+    """A per-process limiter of the CPU time and memory of document code. It is inactive until installed.
 
-    time_ms, memory_bytes: what one command or read may use beyond its steps, times `METER.patience`.
-    stuck_ms: the CPU time after which a step of the pump that never returns to Python ends the process.
+    time_ms, memory_bytes: what one command or read may use beyond its steps, multiplied by `METER.patience`.
+    stuck_ms: the CPU time after which the process is killed if a step of the node core does not return to Python.
     """
 
     def __init__(
@@ -55,19 +56,22 @@ class Guard:
         self._installed = False
         self._in_step = False
         self._first_look = (0, 0.0, 0)
-        """The run of the meter that was seen last, with the CPU time and the memory when it was first seen."""
+        """The most recently observed run of the meter, with the CPU time and memory at its first observation."""
         self._looked_s = cpu_s()
 
     @property
     def is_between_steps(self) -> bool:
-        """Whether code that is stuck in C now would not end the process."""
+        """Whether the guard is installed but the timer for code stuck in C is not armed."""
         return self._installed and not self._in_step
 
     def install(self, stack_file: int) -> None:
-        """Start the timer. Only the main thread can, and it must run the documents. stack_file: a descriptor."""
+        """Start the timer. Call this from the main thread, which must also run the documents.
+
+        stack_file: the file descriptor that receives the stack of a stuck process.
+        """
         faulthandler.register(STUCK_SIGNAL, stack_file, all_threads=True, chain=True)
         signal.signal(signal.SIGVTALRM, lambda _, frame: self.look(frame))
-        signal.siginterrupt(signal.SIGVTALRM, False)  # any thread may get the signal, and libraries do not expect EINTR
+        signal.siginterrupt(signal.SIGVTALRM, False)  # any thread can receive the signal, and libraries do not expect EINTR
         signal.setitimer(signal.ITIMER_VIRTUAL, LOOK_MS / 1000, LOOK_MS / 1000)
         self._installed = True
 
@@ -81,7 +85,7 @@ class Guard:
 
     @contextmanager
     def step(self) -> Iterator[None]:
-        """`begin_step` and `end_step` around a block."""
+        """Wrap a block in `begin_step` and `end_step`."""
         self.begin_step()
         try:
             yield
@@ -89,30 +93,30 @@ class Guard:
             self.end_step()
 
     def begin_step(self) -> None:
-        """The loop enters a step that may run author code."""
+        """Arm the timer for stuck code before a step that may run document code."""
         if self._installed:
             self._in_step = True
             signal.setitimer(signal.ITIMER_PROF, self._stuck_s)
 
     def end_step(self) -> None:
-        """The loop leaves the step."""
+        """Disarm the timer for stuck code."""
         if self._in_step:
             self._in_step = False
             signal.setitimer(signal.ITIMER_PROF, 0)
-            METER.end()  # an interrupt may have skipped that
+            METER.end()  # an interrupt may have skipped this call
 
     def look(self, frame: FrameType | None) -> None:
-        """Raise Interrupt if the running code has exceeded a limit. frame: the innermost one."""
+        """Raise Interrupt if the running code has exceeded a limit. frame: the innermost stack frame."""
         if self._in_step:
             signal.setitimer(signal.ITIMER_PROF, self._stuck_s)
         cpu_s = self._cpu_s()
         since_ms, self._looked_s = (cpu_s - self._looked_s) * 1000, cpu_s
         if not METER.runs or not METER.patience or METER.is_uncounted:
             return
-        # Moot's own code around a handler gets twice as much: it must not be interrupted while it cleans up.
+        # Moot's own code around a handler gets twice the limit, so that it is not interrupted during cleanup.
         patience = METER.patience if _runs_authors_code(frame) else 2 * METER.patience
         if (series := METER.series) is not None:
-            series.cpu_ms += since_ms  # its runs are too short to be measured one by one
+            series.cpu_ms += since_ms  # the runs of a series are too short to measure individually
             if series.cpu_ms > self._time_ms * patience + (series.steps + METER.steps_charged) * STEP_MS:
                 METER.interrupt(Interrupt("time"))
         resident = self._resident()
@@ -128,7 +132,7 @@ class Guard:
     def _resident(self) -> int:
         try:
             return self._resident_bytes()
-        except (OSError, psutil.Error):  # a node without a free file descriptor can still serve
+        except (OSError, psutil.Error):  # a node that is out of file descriptors can still serve
             return self._first_look[2]
 
 

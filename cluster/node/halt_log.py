@@ -1,4 +1,4 @@
-"""Writes one log line for each halt of a replica on this node, and for each connection that an exception has failed."""
+"""Logs each halt of a replica on this node, and each connection that failed because of an exception."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _log = logging.getLogger(__name__)
 
 
 class HaltLog:
-    """See `cluster.core.containment.Reporter`."""
+    """A logger of halted replicas and failed connections. Implements `cluster.core.containment.Reporter`."""
 
     def attach(self, core: NodeCore) -> None:
-        """Log the halts of a pump, also those that it found when it opened its replicas. From now on it contains exceptions."""
+        """Enable exception containment in a node core and log its halts, including those found when it opened its replicas."""
         core.containment.reporter = self
         for replica in core.replicas.values():
             core.failures.look_at(replica)
@@ -23,7 +23,7 @@ class HaltLog:
             self.halted(shard, record.why, None)
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
-        """Log a halt, with the traceback of an unexpected exception."""
+        """Log a halt, with a traceback if an unexpected exception caused it."""
         _log.error(
             "shard %(shard)d has halted on this node: %(why)s; moot status shows the remedy",
             log_event("shard_halted", shard=shard, why=cause),

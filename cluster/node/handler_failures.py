@@ -1,6 +1,6 @@
-"""Failures of authors' code on this node: the last ones for `moot space errors`, their numbers for metrics, and the log.
+"""Records failures of document code on this node for `moot space errors`, the metrics and the log.
 
-Invariant: a line of the log has the id that the client was told, and nothing of what the message was about.
+Invariant: a log line contains the error ID that the client received, and none of the message's contents.
 """
 
 from __future__ import annotations
@@ -17,13 +17,16 @@ from cluster.shard.apply.applier import HandlerFailure
 
 KEPT_MAX: Final = 1000
 LOGGED_EVERY_MS: Final = 1000.0
-"""Code may fail at each message, and must not fill the log."""
+"""Rate-limits the log, because code can fail on every message."""
 _log = logging.getLogger(__name__)
 
 
 class HandlerFailures:
-    """recent: the last ones, oldest first. by_space: how many there were since the start. flows: those of flows, which do
-    not go on until their code is right.
+    """A record of the failures of document code on this node.
+
+    recent: the latest failures, oldest first.
+    by_space: the number of failures since startup.
+    flows: the number of those that block a flow until its code is fixed.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
@@ -35,7 +38,7 @@ class HandlerFailures:
         self._unlogged = 0
 
     def note(self, failure: HandlerFailure) -> None:
-        """Code has failed."""
+        """Record a failure, and log it subject to the rate limit."""
         space = failure.document.space
         self.recent.append(replace(failure, traceback=shortened(failure.traceback)))
         self.by_space[space] += 1

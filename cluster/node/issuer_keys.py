@@ -1,9 +1,10 @@
-"""Fetches the keys of OpenID Connect issuers, and brings them into the decisions of the cluster. So every node has them, also
-one that does not reach the issuer, and after a restart.
+"""Fetches the signing keys of OpenID Connect issuers, and stores them in the cluster metadata.
 
-Invariants
-- An issuer is asked by https only, for a limited time and number of bytes, and is not followed to another place.
-- An answer without a usable key changes nothing.
+Every node therefore has the keys, even after a restart or if it cannot reach the issuer.
+
+Invariants:
+- Requests use HTTPS only, are limited in time and size, and do not follow redirects.
+- A response without a usable key changes nothing.
 """
 
 from __future__ import annotations
@@ -29,12 +30,12 @@ from cluster.text_files import certificates_of
 TIMEOUT_S: Final = 5.0
 DISCOVERY: Final = "/.well-known/openid-configuration"
 KEY_SET: Final = "/.well-known/jwks.json"
-"""Where Auth0 and Supabase have the keys, for issuers that do not say where."""
+"""The fallback location of the keys for issuers without a discovery document. Auth0 and Supabase use this path."""
 OK: Final = 200
 NOT_FOUND: Final = 404
 
 Decide = Callable[[dict[str, Any]], Awaitable[object]]
-"""Has the system document decide about access. Raises ClusterError."""
+"""Submits an access change to the system document. Raises ClusterError."""
 _log = logging.getLogger(__name__)
 
 
@@ -49,7 +50,7 @@ class _Answer(NamedTuple):
 
 
 async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
-    """The keys that an issuer publishes now. ca: see `Issuer`. Raises InvalidRequest, which says what is wrong."""
+    """Fetch the keys that an issuer currently publishes. ca: see `Issuer`. Raises InvalidRequest with the cause."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
             trust = await asyncio.to_thread(ssl.create_default_context, cadata=certificates_of(ca) or None)
@@ -64,7 +65,7 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
     except ssl.SSLCertVerificationError as error:
         why = f"its certificate is not trusted ({error.verify_message}); --ca names the authority of a private one"
         raise _failed(issuer, why) from None
-    except (OSError, ValueError) as error:  # ValueError: a text that is no certificate, or no name of a host
+    except (OSError, ValueError) as error:  # ValueError: an invalid certificate or host name
         raise _failed(issuer, str(error) or type(error).__name__) from None
     except h11.ProtocolError:
         raise _failed(issuer, "what answers there does not speak HTTP") from None
@@ -74,12 +75,12 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
 
 
 def _place_of_keys(body: bytes, issuer: str) -> str:
-    """Where an issuer says that its keys are. Raises InvalidRequest."""
+    """Return the key set URL from an issuer's discovery document. Raises InvalidRequest."""
     try:
         told = msgspec.json.decode(body, type=_Discovery)
     except UNDECODABLE:
         raise _failed(issuer, f"{DISCOVERY} is no description of an issuer") from None
-    if "{" in told.issuer:  # Entra's endpoints for all tenants
+    if "{" in told.issuer:  # Entra's multi-tenant endpoints
         raise InvalidRequest(f"this address stands for many issuers: name yours, {told.issuer!r} with the id of your tenant")
     if told.issuer != issuer:
         raise InvalidRequest(f"this issuer calls itself {told.issuer!r}, also in its tokens: write it like that")
@@ -91,7 +92,7 @@ def _failed(issuer: str, why: str) -> InvalidRequest:
 
 
 async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
-    """Raises OSError, ValueError, h11.ProtocolError and InvalidRequest."""
+    """Send an HTTPS GET request. Raises OSError, ValueError, h11.ProtocolError or InvalidRequest."""
     place = urlsplit(url)
     if place.scheme != "https" or not place.hostname or place.username is not None:
         raise InvalidRequest(
@@ -123,11 +124,15 @@ async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
 class _Attempt(NamedTuple):
     began_s: float
     task: asyncio.Task[bool]
-    """Whether the issuer has answered."""
+    """Resolves to whether the refresh succeeded."""
 
 
 class IssuerKeys:
-    """Satisfies `cluster.security.issuers.KeySource`. fetch: see `fetch_keys`. clock_s: never goes back."""
+    """A background refresher of the signing keys of issuers. Implements `cluster.security.issuers.KeySource`.
+
+    fetch: see `fetch_keys`.
+    clock_s: a monotonic clock.
+    """
 
     def __init__(
         self,
@@ -139,7 +144,7 @@ class IssuerKeys:
         self._fetch = fetch
         self._clock_s = clock_s
         self._attempts: dict[str, _Attempt] = {}
-        """The last one of each authority."""
+        """The latest attempt for each authority."""
 
     def refresh(self, authority: Authority, after_s: float) -> bool:
         """See KeySource."""
@@ -158,7 +163,7 @@ class IssuerKeys:
         assert issuer is not None
         try:
             known = issuer.keys
-            for _ in range(2):  # once more after a change: it may have come behind newer keys that another node has fetched
+            for _ in range(2):  # fetch again after a change, which may have overwritten newer keys from another node
                 keys = await self._fetch(issuer.url, issuer.ca)
                 if keys == known:
                     break
@@ -174,7 +179,7 @@ class IssuerKeys:
                 log_event("issuer_keys_unavailable", authority=authority.name, why=error.message),
             )
             return False
-        except Exception:  # nobody shall be refused for what is wrong there
+        except Exception:  # a faulty issuer must not cause clients to be rejected
             _log.exception(
                 "the keys of %(authority)s stay as they are", log_event("issuer_keys_failed", authority=authority.name)
             )
@@ -182,6 +187,6 @@ class IssuerKeys:
         return True
 
     def stop(self) -> None:
-        """Ask nobody any more."""
+        """Cancel all refreshes in progress."""
         for attempt in self._attempts.values():
             attempt.task.cancel()

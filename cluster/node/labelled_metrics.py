@@ -1,7 +1,8 @@
-"""Figures with a label: of each space, shard and peer, and of everything that expires.
+"""Labelled metrics: per space, shard, peer and expiring credential.
 
-Invariants: a metric has at most LABELS_MAX values of its label, because Prometheus keeps a series for each. What comes later is
-counted as OTHER. A counter never falls while the process lives.
+Invariants:
+- A metric has at most LABELS_MAX label values, because Prometheus stores a series for each. Counters sum the rest under OTHER.
+- A counter never decreases during the life of the process.
 """
 
 from __future__ import annotations
@@ -37,30 +38,30 @@ LABELLED: Final[Mapping[str, tuple[str, str]]] = {
     "moot_peer_packets_resent_total": ("peer", "Those among them that were sent again: the network has lost them."),
     "moot_expiry_timestamp_seconds": ("what", "When a certificate, or what clients have, is no longer valid; Unix time."),
 }
-"""The label of each metric, and what it tells."""
+"""The label name and help string of each metric."""
 
 ByLabel = dict[str, float]
 
 
 class BoundedCounter:
-    """Counts by label. Labels that come when there are LABELS_MAX are counted as OTHER."""
+    """A labelled counter with bounded cardinality. Labels beyond the first LABELS_MAX are summed under OTHER."""
 
     def __init__(self) -> None:
         self.values: ByLabel = {}
         self._seen: ByLabel = {}
 
     def begin(self, label: str) -> None:
-        """Show 0 for a label, so that Prometheus sees its first step, too."""
+        """Initialize a label to 0, so that Prometheus observes its first increase."""
         if len(self.values) < LABELS_MAX:
             self.values.setdefault(label, 0.0)
 
     @property
     def total(self) -> float:
-        """Of all labels."""
+        """The sum over all labels."""
         return sum(self.values.values())
 
     def total_is(self, label: str, total: float) -> None:
-        """What somebody has counted until now for a label. If that is less than before, it began anew."""
+        """Update a label from its source's running total. A lower total than before means that the source was reset."""
         before = self._seen.get(label, 0.0)
         if total == before:
             return
@@ -70,8 +71,12 @@ class BoundedCounter:
 
 
 class LabelledMetrics:
-    """Of one node. failures: by space. flow_failures: those of flows. expiries: Unix seconds, by what expires.
-    packets: all that went to each peer.
+    """The labelled metrics of one node.
+
+    failures: the number of handler failures per space.
+    flow_failures: the number of flow failures per space.
+    expiries: returns the expiry time of each credential, in Unix seconds.
+    packets: the total packet counts for each peer.
     """
 
     def __init__(
@@ -89,13 +94,14 @@ class LabelledMetrics:
         self._packets = packets
         self._sent, self._resent = BoundedCounter(), BoundedCounter()
         self._steps, self._failed, self._flows, self.commands = [BoundedCounter() for _ in range(4)]
-        """commands: by shard, of all replicas that were ever here."""
+        """`commands` counts per shard, including replicas that have left this node."""
         self.latest: Mapping[str, Mapping[str, float]] = {}
-        """What was read last: for each metric its values by label."""
+        """The values from the last `read`, by metric and label."""
 
     def read(self, lags: Mapping[ShardId, int]) -> None:
-        """Read all of them now. lags: what replicas lack of each shard that is led here. Whoever has looked at all replicas for
-        that has also counted their `commands`.
+        """Refresh all values. The caller updates `commands` while it scans the replicas to compute `lags`.
+
+        lags: the replication lag, in entries, of each shard that this node leads.
         """
         core = self._core
         for space, use in core.usage.spaces.items():
@@ -126,7 +132,7 @@ class LabelledMetrics:
         assert self.latest.keys() == LABELLED.keys(), "every metric is described and measured"
 
     def flat(self) -> dict[str, float]:
-        """What was read last, by `name{label="value"}`."""
+        """Return the values from the last `read`, keyed by `name{label="value"}`."""
         return {
             f'{name}{{{LABELLED[name][0]}="{value}"}}': figure
             for name, by_label in self.latest.items()
@@ -147,5 +153,5 @@ class LabelledMetrics:
 
 
 def _highest(values: Iterable[tuple[str, float]]) -> ByLabel:
-    """Those that matter, if there are too many."""
+    """Return the LABELS_MAX values with the largest magnitude."""
     return dict(nlargest(LABELS_MAX, values, key=lambda one: abs(one[1])))

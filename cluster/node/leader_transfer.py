@@ -1,7 +1,7 @@
-"""Transfers the leaderships of a node before it stops and while it is drained, so that clients do not wait for elections.
+"""Transfers leadership away from a node that is stopping or drained, so that clients do not wait for elections.
 
-A few shards at a time, each to the voter with the most entries: if all leaders stepped down at once, that would be an outage of
-its own. A shard without a voter that can take over keeps its leader.
+Each shard goes to its most up-to-date voter. Only a few transfers run concurrently, because transferring all shards together
+would itself cause an outage. A shard without an eligible voter keeps its leader.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from cluster.placement.move import ConfigurationStatus
 AT_ONCE_MAX = 8
 POLL_MS = 5
 STOPPING_MS_MAX = 2_000.0
-"""A node that stops waits for transfers no longer than this."""
+"""The longest that a stopping node waits for transfers."""
 DRAIN_EVERY_S = 0.5
 _log = logging.getLogger(__name__)
 Clock = Callable[[], float]
 
 
 class CoreRunner(Protocol):
-    """The part of `NodeLoop` that is used here. The simulator has its own."""
+    """The subset of `NodeLoop` that leadership transfer needs. The simulator provides its own implementation."""
 
     core: NodeCore
 
     def wake(self) -> None:
-        """Run a turn soon."""
+        """Schedule a turn."""
 
 
 def shards_led(core: NodeCore) -> list[ShardId]:
@@ -43,8 +43,9 @@ def shards_led(core: NodeCore) -> list[ShardId]:
 
 
 def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozenset[NodeId]) -> NodeId | None:
-    """The node of the other voter with the most entries that is reached and not avoided; None if there is none. One with a
-    wrong clock is the last choice.
+    """Return the node of the most up-to-date other voter that is reachable and not avoided, or None.
+
+    Nodes with clock skew are the last choice.
     """
     wrong_clocks = core.clocks.worse(core.replicas[status.shard])
     candidates = [
@@ -60,7 +61,7 @@ def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozens
 
 
 def start_transfers(core: NodeCore, avoided: frozenset[NodeId], now_ms: float) -> int:
-    """Start to transfer a few of the shards that this node leads. Returns how many transfers are in progress."""
+    """Start transfers, up to the concurrency limit, and return how many are in progress."""
     in_progress = 0
     for shard in shards_led(core):
         status = core.changes.status(shard)
@@ -71,14 +72,14 @@ def start_transfers(core: NodeCore, avoided: frozenset[NodeId], now_ms: float) -
             continue
         to = best_successor(core, status, avoided)
         if to is not None:
-            with contextlib.suppress(ClusterError):  # its leader or its replicas are changing right now
+            with contextlib.suppress(ClusterError):  # the shard's leader or configuration is changing
                 core.changes.transfer(shard, to, now_ms)
                 in_progress += 1
     return in_progress
 
 
 async def transfer_all(loop: CoreRunner, avoided: frozenset[NodeId], clock: Clock = monotonic_ms) -> None:
-    """Transfer leaderships until none is left that can be, STOPPING_MS_MAX at most. clock: the pump's, in milliseconds."""
+    """Transfer every leadership that can be transferred, for at most STOPPING_MS_MAX. clock: the node core's clock, in ms."""
     began_ms = clock()
     before = len(shards_led(loop.core))
     while clock() - began_ms < STOPPING_MS_MAX and start_transfers(loop.core, avoided, clock()):
@@ -95,9 +96,10 @@ async def transfer_all(loop: CoreRunner, avoided: frozenset[NodeId], clock: Cloc
 async def keep_drained(
     loop: CoreRunner, drained: Callable[[], bool], avoided: Callable[[], frozenset[NodeId]], clock: Clock = monotonic_ms
 ) -> None:
-    """Transfer every leadership that this node gets while it is drained. Runs for ever.
+    """Transfer every leadership that this node acquires while it is drained. Runs until cancelled.
 
-    drained: whether it is drained now. avoided: nodes that get no leadership.
+    drained: returns whether the node is currently drained.
+    avoided: returns the nodes that must not become leaders.
     """
     while True:
         await asyncio.sleep(DRAIN_EVERY_S)

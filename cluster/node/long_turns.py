@@ -1,9 +1,9 @@
-"""Logs what the node did in a turn that took long.
+"""Logs what the node was doing during a slow turn.
 
-Nothing is recorded while the loop works. Another thread looks at the loop's stack some times a second, as a sampling profiler
-does, and only in a turn that is already long. When such a turn ends, one line names what was seen most often.
+The loop itself records nothing. Like a sampling profiler, another thread samples the loop's stack several times per second, but
+only once a turn is already slow. When the turn ends, one log line names the most frequent sample.
 
-Invariant: a line names functions of Moot and a document, never a value. Frames of authors' code are not looked into.
+Invariant: a line names a function of Moot and a document, never a value. Frames of document code are not inspected.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from cluster.session.operations import Operation
 from cluster.shard.model.document import LiveDocument
 
 LONG_TURN_MS = 500.0
-"""A longer turn is logged. It is seen at least once, because the thread looks more often."""
+"""Turns at least this long are logged. The sampling interval is shorter, so each is sampled at least once."""
 LOGGED_EVERY_MS = 10_000.0
-"""At most one line in this time. It says how many long turns had none since the last one."""
+"""The minimum interval between log lines. Each line reports how many slow turns were suppressed since the previous one."""
 _WORK = tuple(f"{PACKAGE}.{folder}." for folder in ("shard", "core", "storage", "node"))
-"""The modules whose functions say what a node does. Those of `cluster.documents` work for all of them."""
+"""The packages whose functions identify the node's activity. `cluster.documents` is excluded because all of them call it."""
 _log = logging.getLogger(__name__)
 
 
 class LongTurns:
-    """Made in the thread of the loop."""
+    """A sampling profiler that logs slow turns. It must be created in the event loop's thread."""
 
     def __init__(self) -> None:
         self._loop_thread = threading.get_ident()
@@ -41,11 +41,11 @@ class LongTurns:
         self._logged_ms = float("-inf")
 
     def begin(self, now_ms: float) -> None:
-        """A turn begins."""
+        """Record the start of a turn."""
         self._began_ms = now_ms
 
     def end(self, now_ms: float) -> None:
-        """The turn ends. Log it if it was long."""
+        """Record the end of a turn, and log it if it was slow."""
         began_ms, self._began_ms = self._began_ms, None
         if began_ms is not None and now_ms - began_ms >= LONG_TURN_MS:
             self._report(now_ms, now_ms - began_ms)
@@ -66,14 +66,14 @@ class LongTurns:
         self._unlogged = 0
 
     def look(self, now_ms: float) -> None:
-        """Another thread: note what the loop does, if its turn is already long."""
+        """Sample the loop's stack if the current turn is already slow. Called from another thread."""
         began_ms = self._began_ms
         if began_ms is not None and now_ms - began_ms >= LONG_TURN_MS / 4:
             self._seen[doing(sys._current_frames().get(self._loop_thread))] += 1
 
 
 def doing(frame: FrameType | None) -> str:
-    """What a thread does: the innermost function that says so, and the document that it works on."""
+    """Describe a thread's activity by its innermost function in `_WORK` and the document that it is working on."""
     function = ""
     for each in _frames(frame):
         if each.f_globals.get("__name__", "").startswith(_WORK):

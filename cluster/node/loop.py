@@ -1,10 +1,10 @@
-"""Runs the turns of the pump, and carries out their outputs: writes, syncs, frames to peers, deliveries to clients.
+"""Drives the node core and performs its I/O: writes, syncs, frames to peers and deliveries to clients.
 
-Everything that arrives within one iteration of the event loop is handled in one turn, so batches form without timers, and each
-has one sync for all shards (group commit). A sync within the event loop is faster while the disk is fast, because no thread is
-needed; with a slow disk everything would wait for it. `auto` measures and chooses.
+One turn handles everything that arrives within one iteration of the event loop. Batches therefore form without timers, and each
+needs one sync for all shards (group commit). On a fast disk, syncing inline is quicker because it avoids a thread handoff; on a
+slow disk it would block everything. The `auto` mode chooses by measuring sync latency.
 
-A failed write or sync ends the node: what is durable is then unknown, and only a restart finds out.
+A failed write or sync stops the node, because only a restart can establish what is durable.
 """
 
 from __future__ import annotations
@@ -39,44 +39,43 @@ from cluster.storage.engine import Batch, Engine
 from cluster.transport.peer import PeerTransport
 
 INLINE_SYNC_MS_MAX = 4.0
-"""`auto` syncs inline while the smoothed time of inline syncs is below this. The event loop is blocked for that time."""
+"""`auto` syncs inline, blocking the event loop, while the smoothed latency of inline syncs is below this."""
 
 INLINE_PROBE_EVERY = 64
-"""While `auto` syncs in the thread, one of this many syncs is inline, to measure whether the disk is fast again. The time of a
-sync in the thread does not tell, because it includes waiting for the interpreter lock.
+"""While `auto` syncs in the thread, one in this many syncs runs inline to detect that the disk is fast again. Syncs in the
+thread cannot measure that, because their latency includes waiting for the GIL.
 """
 
 STALL_RETRY_MS = 5
 STALL_RETRIES_MAX = 1000
-"""A stall of the storage engine longer than this ends the node."""
+"""A write stall of the storage engine that outlasts these retries stops the node."""
 
 YOUNG_COLLECTION_EVERY_TURNS = 32
-"""A young collection looks once at each object that was made since the last one. It has to come often: after 512 turns that
-create hundreds of documents each, there are half a million objects, and looking at them took most of a second.
+"""A young-generation collection visits every object allocated since the previous one, so it must run often. After 512 turns
+that each create hundreds of documents, it would visit half a million objects and take most of a second.
 """
 FULL_COLLECTION_EVERY_TURNS = 20_000
 LEADER_CHANGES_LOGGED_MAX = 8
-"""With more changes of leaders in one turn only their numbers are logged. After a failure thousands of shards change
-leaders.
-"""
+"""Above this many leader changes in one turn, only counts are logged. A node failure can change thousands of leaders."""
 STALL_MS_MIN = 100.0
-"""A longer turn is reported to `on_stall` and to the pump. Answers that came meanwhile were not late because of the nodes that
-sent them.
+"""Longer turns are reported to `on_stall` and to the node core, so that peers are not blamed for responses that this node was
+slow to read.
 """
 ITERATIONS_TO_CATCH_UP = 2
-"""After a long turn, sockets are read and finished syncs reported before the next turn judges who was silent. asyncio runs what
-is ready before what it finds on sockets, and reports a future that another thread has set one iteration later.
+"""After a slow turn, the loop reads its sockets and handles completed syncs before the next turn checks for timeouts. That
+takes two iterations: asyncio runs ready callbacks before socket events, and reports a future set by another thread one
+iteration later.
 """
 ITERATIONS_TO_ANSWER = 1
-"""A turn that has something for clients is followed by the next one only when their streams have written it, which they do one
-iteration later. The next turn may wait for the disk.
+"""After a turn with output for clients, the loop waits one iteration so that their streams can write it. The next turn may
+block on the disk.
 """
 CHAIN_MS = 10.0
-"""A node without peers goes on for so long with what commands cause, before it syncs and others have their turn."""
+"""How long a node without peers keeps executing follow-up commands before it syncs and yields to the event loop."""
 IDLE_MS = 20.0
-"""If nothing is due for this long, there is time for a full collection."""
+"""A full garbage collection may run if nothing is due for this long."""
 TIMER_LATE_MS = 2
-"""Added to timers. The event loop counts in whole milliseconds and may fire too early; the turn would then find nothing due."""
+"""Added to timers, because the event loop rounds to whole milliseconds and could fire before anything is due."""
 _log = logging.getLogger(__name__)
 Result = TypeVar("Result")
 
@@ -85,9 +84,7 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def monotonic_ms() -> float:
-    """Never falls, and goes on while the machine sleeps, so that a leader does not believe in an old lease or quorum after
-    that.
-    """
+    """Return a monotonic time that includes system suspend, so that a leader does not trust a stale lease after resuming."""
     return time.clock_gettime(_CLOCK) * 1000
 
 
@@ -96,7 +93,11 @@ def _wall_ms() -> int:
 
 
 class NodeLoop:
-    """fsync_mode: auto, inline or thread. fatal: called once when the node cannot go on."""
+    """The driver that runs the node core's turns on the event loop and performs their I/O.
+
+    fsync_mode: `auto`, `inline` or `thread`.
+    fatal: called once if the node cannot continue.
+    """
 
     def __init__(
         self,
@@ -119,12 +120,12 @@ class NodeLoop:
         stall_heartbeats.on_look = self._long_turns.look
         self.syncs = 0
         self.sync_ms = 0.2
-        """Of inline syncs, smoothed: see INLINE_PROBE_EVERY."""
+        """The smoothed latency of inline syncs; see INLINE_PROBE_EVERY."""
         self.sync_times = CallTimes()
-        """Of all syncs, for operators."""
+        """The latency of all syncs, for monitoring."""
         self.turns = 0
         self.lag_ms = 0.0
-        """How late timers fire, smoothed."""
+        """The smoothed delay with which timers fire."""
         self._timer_due_ms = 0.0
         self._engine = engine
         self._transport = transport
@@ -135,45 +136,45 @@ class NodeLoop:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="sync")
         self._syncing = False
         self._sync_missed = False
-        """Whether the last sync in the thread met a write that did not fit on the disk."""
+        """Whether the last sync in the thread failed because the disk was full."""
         self._scheduled = False
         self._catching_up = 0
-        """Iterations of the event loop until the next turn may run."""
+        """The number of event loop iterations to skip before the next turn."""
         self._delivered = False
-        """Whether this turn has something for clients."""
+        """Whether this turn has delivered events to clients."""
         self._sync_first = False
-        """Whether the last turn was long. The pump counts the wait for the disk from when a step began, so it would now take a
-        write that was only just handed out for a disk that hangs, and give up all leaderships.
+        """Whether the last turn was slow, so that the next must sync first. The node core measures disk latency from the start
+        of a step, so it would otherwise mistake a write that was just issued for a hung disk and give up all leaderships.
         """
         self._awake_ms = monotonic_ms()
-        """Until when the pump knows what arrived, or that this node stood still."""
+        """The time up to which the node core has either received all input or been notified of a stall."""
         self._timer: asyncio.TimerHandle | None = None
         self._deliver: dict[int, Callable[[list[Reply | Delta]], None]] = {}
         self._stopped = False
         self._collected_at_turn = 0
         self.on_control: Callable[[StreamKey, Operation], None] = self._refuse_control
-        """Gets operators' calls that other nodes pass on. Set by `LeaderCalls`."""
+        """Receives admin calls that other nodes forward. Set by `LeaderCalls`."""
         self._disk = disk
         self.on_turn: list[Callable[[], None]] = []
         """Called after each turn."""
         self._metadata_version = -1
         self._on_metadata = on_metadata
-        """Called after a turn in which this node got new decisions of the cluster."""
+        """Called after a turn in which the cluster metadata changed."""
         self._on_heartbeats = on_heartbeats
-        """Called when a round of heartbeats was sent."""
+        """Called after a round of heartbeats has been sent."""
         self._on_stall = on_stall
-        """Called with the duration of a turn that blocked the event loop for long."""
+        """Called with the duration of a turn that stalled the event loop."""
 
     # -- inputs ------------------------------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Run a turn after the event loop has handled everything that is ready now."""
+        """Schedule a turn to run after the callbacks that are currently ready."""
         if not self._scheduled and not self._stopped:
             self._scheduled = True
             self._loop.call_soon(self._turn)
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes) -> None:
-        """Give the pump a frame, and run a turn if the pump says so."""
+        """Pass a frame to the node core, and schedule a turn if the core needs one."""
         if self._stopped:
             return
         try:
@@ -192,21 +193,22 @@ class NodeLoop:
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
         why = "its process is gone" if refused else "connection broke"
-        level = logging.WARNING if node in self.core.connected else logging.INFO  # at the start, others may not run yet
+        level = logging.WARNING if node in self.core.connected else logging.INFO  # at startup, peers may not be running yet
         _log.log(level, "lost %(peer)s (%(why)s)", log_event("peer_lost", peer=node, gone=refused, why=why))
         self._handle(lambda: self.core.on_disconnected(node, refused, monotonic_ms()))
 
     def on_analysed(self, code_hash: bytes) -> None:
-        """The pump's loader can compile this code now."""
+        """Notify the node core that its loader can now compile this code."""
         self._handle(lambda: self.run_long(lambda: self.core.on_analysed(code_hash, monotonic_ms())))
 
     def on_stored(self, answer: Callable[[float], None]) -> None:
-        """The archive's store took an object, gave one, or did not. answer: tells the pump, given the time."""
+        """Pass the result of an archive upload or download to the node core. answer: does so, given the current time."""
         self._handle(lambda: answer(monotonic_ms()))
 
     def on_client(self, event: Callable[[], None]) -> None:
-        """Give the pump what a client has sent, and run a turn. The pump may read the disk for it. A storage engine that fails
-        ends the node, as in a turn. Any other error is the caller's.
+        """Pass a client's input to the node core, and schedule a turn.
+
+        The core may read from disk. A storage error stops the node, as it does in a turn; other errors propagate to the caller.
         """
         try:
             event()
@@ -225,7 +227,7 @@ class NodeLoop:
             self.wake()
 
     def answer_control(self, stream: StreamKey, reply: Reply) -> None:
-        """Answer a call that `on_control` got."""
+        """Respond to a call that was passed to `on_control`."""
         self.core.control.answer(stream, reply)
         self.wake()
 
@@ -234,7 +236,10 @@ class NodeLoop:
         self.answer_control(stream, Reply(operation.id, failure=failure_of(error)))
 
     def make_durable(self) -> None:
-        """Have all on disk that the pump knows now. It takes a turn, so no turn may call this. Raises what ends the node."""
+        """Persist the node core's current state. This runs a turn, so it must not be called from one.
+
+        A failure stops the node and is re-raised.
+        """
         if self._stopped:
             raise Unavailable("this node stops")
         try:
@@ -252,7 +257,7 @@ class NodeLoop:
         self._thread.shutdown(wait=True)
 
     def _handle(self, event: Callable[[], None]) -> None:
-        """Give the pump an event and run a turn."""
+        """Pass an event to the node core, and schedule a turn."""
         if self._stopped:
             return
         try:
@@ -326,14 +331,14 @@ class NodeLoop:
         self._end_turn(now_ms)
 
     def _run_alone(self, ends_ms: float) -> None:
-        """See `cluster.core.alone`."""
+        """Run the fast path for a node without peers; see `cluster.core.alone`."""
         held, needs_sync = run_alone(self.core, self._compute, _wall_ms, self.write, lambda: monotonic_ms() >= ends_ms)
         if needs_sync:
             self._sync()
         self._carry_out(held)
 
     def look_at_disk(self, now_ms: float) -> None:
-        """Tell the pump what the disk has room for. It must know that before it gets the first frame, which may be large."""
+        """Report the free disk space to the node core. This must happen before the first frame, which may be large."""
         disk, core = self._disk, self.core
         before = disk.refusal
         disk.look(now_ms)
@@ -349,7 +354,7 @@ class NodeLoop:
         core.short_of_room = disk.may_tidy
 
     def run_long(self, work: Callable[[], Result]) -> Result:
-        """Do something outside of a turn that may take long, such as compiling code. Heartbeats go on, as in a turn."""
+        """Run slow work, such as compilation, outside a turn. Heartbeats continue as they do during a turn."""
         began_ms = self._awake_ms = monotonic_ms()
         self._long_turns.begin(began_ms)
         try:
@@ -358,7 +363,7 @@ class NodeLoop:
             self._end_turn(began_ms)
 
     def _end_turn(self, began_ms: float) -> None:
-        """Tell everybody who judges others by their silence if this node has just stood still."""
+        """Finish a turn. If it stalled the event loop, notify the failure detectors so that they do not suspect peers."""
         ended_ms = monotonic_ms()
         self._long_turns.end(ended_ms)
         self.core.work.turned((ended_ms - began_ms) / 1000)
@@ -369,7 +374,7 @@ class NodeLoop:
             self._on_stall(ended_ms - began_ms)
 
     def _compute(self, step: Callable[[float], Result]) -> Result:
-        """Run a step. If it takes long, another thread sends heartbeats meanwhile."""
+        """Run a step of the node core. If it is slow, another thread sends heartbeats in the meantime."""
         began_ms = monotonic_ms()
         self.stall_heartbeats.begin(began_ms, self.core.liveness.repeatable)
         self._guard.begin_step()
@@ -396,7 +401,7 @@ class NodeLoop:
             self._log_leader("shard %(shard)d, term %(term)d", leader, loss, shard=shard, term=term)
 
     def _log_leader(self, where: str, leader: NodeId | None, loss: Loss, **about: int) -> None:
-        """Log who leads now, and why it is somebody else. where: names fields of `about`."""
+        """Log a leader change and its cause. where: a format string over the fields of `about`."""
         why = {"why": loss.name.lower(), "loss": loss.value}
         if leader is None:
             level = logging.INFO if loss is Loss.HANDED_OVER else logging.WARNING
@@ -414,9 +419,10 @@ class NodeLoop:
             )
 
     def _log_divergences(self) -> None:
-        """Log documents whose replicas differ: once when found, and how it ended.
+        """Log each divergence between replicas when it is detected, and again with its outcome.
 
-        Invariant: a line names a field as its class declares it, and nothing below it. Keys of a private table are values too.
+        Invariant: a line names only a field that the document class declares, because the keys of a private table are also
+        data.
         """
         reports = self.core.divergences.reports
         news, reports.news = reports.news, []
@@ -439,7 +445,7 @@ class NodeLoop:
         self._carry_out(self._compute(lambda now_ms: self.core.persisted(write, now_ms)))
 
     def _sync(self) -> None:
-        """Sync the disk within the event loop."""
+        """Sync the disk inline, blocking the event loop."""
         took_ms = self._timed_sync()
         self.sync_ms += (took_ms - self.sync_ms) * 0.1
         self._count_sync(took_ms)
@@ -481,11 +487,11 @@ class NodeLoop:
         self.wake()
 
     def _carry_out(self, output: Ready) -> None:
-        """Send frames, write the batch, deliver to clients, in this order.
+        """Send frames, write the batch and deliver to clients, in that order.
 
-        Followers get entries before this node writes them (Raft thesis 10.2.1). What must wait for this node's disk is not in
-        these frames: it comes out of `persisted`. After a refused frame its lane gets none of the others, though a smaller one
-        may fit: the peer must hear of the loss first.
+        Followers receive entries before this node writes them (Raft thesis 10.2.1). Messages that depend on this node's disk
+        are not among these frames; `persisted` returns them. Once the transport rejects a frame, the remaining frames for that
+        peer and `Lane` are dropped even if they would fit, because the peer must learn of the loss first.
         """
         if output.frames:
             refused: set[tuple[NodeId, Lane]] = set()
@@ -498,7 +504,7 @@ class NodeLoop:
             self.write(output.batch)
             now_ms = monotonic_ms()
             if self._disk.is_due(now_ms):
-                self.look_at_disk(now_ms)  # frames may arrive before the next turn, with many entries
+                self.look_at_disk(now_ms)  # frames with many entries may arrive before the next turn
         for stream, events in output.deliveries:
             deliver = self._deliver.get(stream)
             if deliver is not None:
@@ -510,7 +516,10 @@ class NodeLoop:
                 self._delivered = True
 
     def _send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:
-        """Whether the transport accepted the frame. One that is too large is lost, so that no document can end its nodes."""
+        """Return whether the transport accepted the frame.
+
+        Oversized frames are dropped, so that no document can crash a node.
+        """
         try:
             return self._transport.send(node, lane, frame)
         except TooLarge as error:
@@ -521,7 +530,7 @@ class NodeLoop:
             return False
 
     def write(self, batch: Batch) -> None:
-        """Write the batch. While the storage engine stalls, the whole node waits: nothing that follows may be sent before."""
+        """Write the batch. A write stall blocks the whole node, because nothing that follows may be sent before the write."""
         self._disk.wrote(batch.bytes)
         for _ in range(STALL_RETRIES_MAX):
             try:
@@ -532,7 +541,7 @@ class NodeLoop:
         self._engine.write(batch)
 
     def _schedule(self) -> None:
-        """Run the next turn at once if there is work, else when something is due."""
+        """Schedule the next turn immediately if there is work, and otherwise for the next deadline."""
         if self.core.busy or (self.core.needs_sync and not self._syncing):
             if self._delivered:
                 self._catching_up = ITERATIONS_TO_ANSWER
@@ -549,11 +558,11 @@ class NodeLoop:
         self._timer = self._loop.call_later(timer_ms / 1000, self._on_timer)
 
     def _collect_young(self) -> None:
-        """A function of its own, so that the log can name it."""
+        """Collect the young generations. This is a separate function so that the log of slow turns can name it."""
         gc.collect(1)
 
     def _collect_when_idle(self, delay_ms: float) -> None:
-        """Run a full garbage collection now and then, when nothing waits for the event loop."""
+        """Run an occasional full garbage collection while the event loop is idle."""
         if delay_ms > IDLE_MS and self.turns - self._collected_at_turn > FULL_COLLECTION_EVERY_TURNS:
             self._collected_at_turn = self.turns
             gc.collect()
@@ -561,7 +570,7 @@ class NodeLoop:
     def _on_timer(self) -> None:
         self._timer = None
         self.lag_ms += (max(0.0, monotonic_ms() - self._timer_due_ms) - self.lag_ms) * 0.1
-        self.wake()  # not a turn by itself: a frame of the same round of heartbeats often asks for one at the same time
+        self.wake()  # lets the timer share a turn with frames from the same heartbeat round
 
     def _fail(self, error: BaseException) -> None:
         if self._stopped:

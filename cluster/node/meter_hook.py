@@ -1,6 +1,6 @@
-"""TEST HOOK, off unless configured: makes every step of this process free, as if all prices were missing.
+"""Test hook, off by default: disables step metering in this process, as if no operation had a price.
 
-Only the guard (`cluster.node.guard`) then ends a runaway, which is what the acceptance test and the benchmark observe.
+Only the guard (`cluster.node.guard`) can then stop a runaway command, which the acceptance test and the benchmark observe.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _BUDGET: Final = 1 << 50
 
 
 class _FreeMeter(Meter):
-    """A meter whose budget never falls. It can still be disarmed, and exhausted by another limit."""
+    """A meter whose budget never decreases. It can still be disarmed, or exhausted by another limit."""
 
     __slots__ = ()
 
@@ -27,5 +27,5 @@ class _FreeMeter(Meter):
 
 
 def switch_off_charges() -> None:
-    """Stop charging steps, for the rest of the process."""
+    """Stop charging steps for the rest of the process's life."""
     METER.__class__ = _FreeMeter

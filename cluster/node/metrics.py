@@ -1,7 +1,8 @@
-"""Metrics of a node for Prometheus: its figures, and how long clients waited.
+"""Exports a node's metrics and call latency to Prometheus.
 
-A secure cluster shows them on the port for clients (`cluster.gateway.http_metrics`). An endpoint of their own, which asks for
-no proof, listens on loopback, behind the same guard as other HTTP. This module is not imported before somebody needs it.
+A secure cluster serves them on the client port (`cluster.gateway.http_metrics`). The dedicated metrics endpoint is
+unauthenticated, listens on loopback, and applies the same request checks as the other HTTP servers. This module is imported
+lazily.
 """
 
 from __future__ import annotations
@@ -29,16 +30,14 @@ RULES: Final = Rules(body_bytes_max=0, requests_max=4, json_only=False, headers=
 
 
 class NodeCollector(Collector):
-    """Shows the figures as they were read last."""
+    """A Prometheus collector that exposes the values from the last `NodeMetrics.read`."""
 
     def __init__(self, node_metrics: NodeMetrics, times: CallTimes) -> None:
         self._node_metrics = node_metrics
         self._times = times
 
     def collect(self) -> Iterable[Metric]:
-        """See prometheus_client.registry.Collector. Figures of what the node does not have are left out: in a sum with them
-        everything would be NaN.
-        """
+        """Yield all metrics. Unknown values are omitted, because one NaN would make a sum over all nodes NaN."""
         node_metrics = {name: value for name, value in self._node_metrics.latest.items() if not math.isnan(value)}
         for name, value in node_metrics.items():
             if name in GAUGES:
@@ -58,7 +57,7 @@ class NodeCollector(Collector):
 
 
 def metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
-    """An ASGI application. Every path shows the metrics."""
+    """Return an ASGI application that serves the metrics at every path."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node_metrics, times))
     shown = make_asgi_app(registry)
@@ -71,5 +70,5 @@ def metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
 
 
 def metrics_server(node_metrics: NodeMetrics, times: CallTimes, port: int) -> HttpServer:
-    """The endpoint, not started yet."""
+    """Create the server for the metrics endpoint. The caller starts it."""
     return HttpServer(metrics_app(node_metrics, times), RULES, port, connections_max=CONNECTIONS_MAX)

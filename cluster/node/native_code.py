@@ -1,10 +1,10 @@
-"""Compiles the WebAssembly modules of documents, and keeps their native code in the data directory.
+"""Compiles the WebAssembly modules of documents, and caches their native code in the data directory.
 
-Compiling happens in a child process (see cluster/wasm/compiler.py), one module at a time, so the node goes on. What is kept is
-loaded in milliseconds after a restart.
+A child process (`cluster.wasm.compiler`) compiles one module at a time, so the node keeps serving. After a restart, cached code
+loads in milliseconds.
 
-Invariant: native code runs as it is, so it is never taken from a peer or a client. Each file begins with the hash of the rest,
-because a crash may have left a part of it.
+Invariant: native code runs unchecked, so it is never accepted from a peer or a client. Each cache file starts with the hash of
+its contents, because a crash can leave a partial file.
 """
 
 from __future__ import annotations
@@ -26,23 +26,31 @@ from cluster.wasm.compiler import CPU_SECONDS_MAX, DATA_BYTES_MAX, UNFIT
 DIGEST_BYTES: Final = 32
 FILES_KEPT_MAX: Final = 64
 BYTES_KEPT_MAX: Final = 1024**3
-"""Of the modules that were compiled last. Others are compiled again when they are needed."""
+"""The cache keeps the most recently used modules within these limits. Evicted modules are recompiled on demand."""
 PAUSES_S: Final = (1, 2, 4, 8, 16)
-"""Before it is tried again when the machine has no room. A node that gives up halts the replicas with such documents."""
+"""The retry delays when the machine is out of resources.
+
+After the last one, the node halts the replicas that need the module.
+"""
 
 _HERE: Final = Path(__file__).parents[2]
-"""Python looks for modules in the working directory first. That of the node may have a program with the name of this one."""
+"""The child's working directory. Python searches it for modules first, and the node's own might hold a package of the same
+name.
+"""
 
 
 class NativeCode:
-    """folder: where the files are. It is made when the first module comes."""
+    """A WebAssembly compiler with an on-disk cache of native code.
+
+    folder: the cache directory, which is created on first use.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._one = asyncio.Lock()
 
     async def compile(self, bundle: Bundle, code_hash: bytes) -> CompiledManifest:
-        """Compile the module of a manifest, unless its native code is kept. Raises InvalidBundle."""
+        """Compile a manifest's module, unless its native code is cached. Raises InvalidBundle."""
         path, module = await asyncio.to_thread(module_of, bundle)
         if not module:
             return CompiledManifest(bundle, code_hash, None)
@@ -53,24 +61,24 @@ class NativeCode:
                 raise unfit(path, error) from None
 
     async def _guest(self, runs: Any, module: bytes, format: int) -> Guest | Program:
-        """Load a module, and compile it first if it is new. Raises UnfitModule."""
+        """Load a module, compiling it first if it is not cached. Raises UnfitModule."""
         file = self._folder / await asyncio.to_thread(runs.native_name, module, format)
         kept = await asyncio.to_thread(_load, runs, module, format, file)
         if kept is not None:
             return kept
         native = await _compile(module, format)
-        with suppress(OSError):  # without room on the disk it is compiled again after a restart
+        with suppress(OSError):  # if the disk is full, the module is recompiled after a restart
             await asyncio.to_thread(_keep, file, native)
         guest: Guest | Program = await asyncio.to_thread(runs.load_native, module, native, format)
         return guest
 
 
 class _NoRoom(Exception):
-    """The machine had no room for the child process. That says nothing about the module."""
+    """Raised when the machine has insufficient resources for the compiler process. The module itself may be valid."""
 
 
 async def _compile(module: bytes, format: int) -> bytes:
-    """Native code for a module. Raises UnfitModule."""
+    """Compile a module to native code, retrying while resources are short. Raises UnfitModule."""
     for pause_s in PAUSES_S:
         with suppress(_NoRoom):
             return await _compile_once(module, format)
@@ -82,7 +90,7 @@ async def _compile(module: bytes, format: int) -> bytes:
 
 
 async def _compile_once(module: bytes, format: int) -> bytes:
-    """Raises UnfitModule or _NoRoom."""
+    """Run the compiler process once. Raises UnfitModule or _NoRoom."""
     try:
         child = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "cluster.wasm.compiler", str(format)), cwd=_HERE, stdin=PIPE, stdout=PIPE, stderr=PIPE
@@ -116,7 +124,7 @@ def _load(runs: Any, module: bytes, format: int, file: Path) -> Guest | Program 
         file.touch()
         guest: Guest | Program = runs.load_native(module, native, format)
         return guest
-    except ValueError:  # the processor is another one: the data directory was moved
+    except ValueError:  # the data directory was moved to a machine with a different CPU
         return None
 
 

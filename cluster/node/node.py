@@ -1,12 +1,12 @@
-"""One node: a process that holds replicas, serves clients and talks to its peers.
+"""The lifecycle of a node: a process that hosts replicas, serves clients and communicates with its peers.
 
-Start order: the cluster (`bootstrap`: an empty directory joins or begins one), the data directory (locked, format checked), the
-boot generation (durable), the decisions of the cluster and the replicas from disk, then peers, gossip and gateway. `stop` goes
-the other way, after the node has transferred its leaderships. A node that cannot go on logs why, and ends. The builders in
-`cluster.node.assembly` do the wiring.
+Startup proceeds in this order: `bootstrap` (a node with an empty directory joins or creates a cluster), the data directory
+(lock and format check), the durable boot generation, the cluster metadata and replicas on disk, and finally the peer transport,
+gossip and the gateway. `stop` transfers leadership and then reverses that order. On a fatal error, the node logs the cause and
+stops. The builders in `cluster.node.assembly` do the wiring.
 
-A start needs neither gossip nor the system shard: the first shard map is computed from the initial nodes, and the newest one is
-kept on disk.
+Startup needs neither gossip nor the system shard: the first shard map is computed from the initial nodes, and the latest one is
+stored on disk.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ Part = TypeVar("Part")
 class Node:
     """A server process that hosts shard replicas and serves clients. Call `start`, then `wait` until shutdown or a fatal error.
 
-    owns_process: the node may use the signals and timers of its process to interrupt author code.
+    owns_process: whether the node may use the process's signals and timers to interrupt document code.
     """
 
     def __init__(self, config: NodeConfig, *, owns_process: bool = False) -> None:
@@ -150,11 +150,11 @@ class Node:
         return self.storage.generation
 
     async def start(self) -> None:
-        """Open the data directory, join a cluster first if the configuration says so, and serve.
+        """Open the data directory, join a cluster if configured to, and start serving.
 
-        Raises OperatorError with the directory as it was found, and OSError for a taken port. A damaged store is an error only
-        if other nodes cannot replace it: see `cluster.node.membership.data_directory`. Damage that shows only when it is
-        read fails this start, and the next one replaces the store. After a failed start, `stop` releases what was opened.
+        Raises OperatorError, leaving the directory unchanged, or OSError if a port is in use. A corrupt store is an error only
+        if it cannot be rebuilt from other nodes; see `cluster.node.membership.data_directory`. Corruption that is found only on
+        reading fails this start, and the next start replaces the store. After a failed start, `stop` releases what was opened.
         """
         try:
             await self._start()
@@ -211,7 +211,7 @@ class Node:
 
     def _open_storage(self, opened: Bootstrap) -> None:
         self.config = opened.config
-        after_engine = AsyncExitStack()  # for what is opened after the engine, and also closed after it
+        after_engine = AsyncExitStack()  # resources that must be closed after the engine
         self._on_stop(after_engine.aclose, opened.engine.close)
         self._security = self._build_security(opened.cluster_file.cluster_id, opened.credentials)
         storage = self._storage = build_storage(opened, self.guard)
@@ -261,7 +261,7 @@ class Node:
         )
 
     def _start_tasks(self) -> list[asyncio.Task[None]]:
-        """Start what runs beside the turns of the loop. A task that fails ends the node."""
+        """Start the background tasks. A task that fails stops the node."""
         members = self.network.members
         loop = self.loop
         tasks = [
@@ -289,14 +289,14 @@ class Node:
             self._fail(error)
 
     async def wait(self) -> None:
-        """Wait until the node is stopped. Raises the error that ended it."""
+        """Wait until the node stops. Raises the fatal error, if there was one."""
         assert self._ended is not None
         await self._ended
 
     async def stop(self) -> None:
-        """Transfer leaderships, stop serving, and write everything to disk. A step that raises ends the shutdown there.
+        """Transfer leadership, stop serving, and persist all state. If a step raises, the remaining steps are skipped.
 
-        After a failed start, the node only releases what it opened: it neither saves records nor marks the shutdown clean.
+        After a failed start, the node only releases what it opened: it neither saves checkpoints nor marks the shutdown clean.
         """
         for task in self._tasks:
             task.cancel()
@@ -314,7 +314,7 @@ class Node:
         _push_steps(self._shutdown, *steps)
 
     def _stop_with(self, *parts: _Stoppable | None) -> None:
-        """Have the shutdown stop those of these parts that exist, in reverse order."""
+        """Register components to be stopped at shutdown, in reverse order. None is ignored."""
         self._on_stop(*[part.stop for part in parts if part is not None])
 
     def _save_records(self) -> None:
@@ -333,7 +333,7 @@ class Node:
                 log_event("records_not_saved", why=error),
             )
 
-    # -- PeerEvents: passed on, because the transport is built before the loop and gossip -----------------------------
+    # -- PeerEvents: forwarded, because the transport is built before the loop and gossip -----------------------------
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes) -> None:
         self.loop.on_frame(node, lane, frame)
@@ -377,7 +377,7 @@ class Node:
     # -- building ----------------------------------------------------------------------------------------------------
 
     def _build_security(self, cluster_id: bytes, credentials: Credentials | None) -> NodeSecurity | None:
-        """What this node needs if its cluster has secrets; None if it has not, which is said if others can reach the node."""
+        """Build the security state, or return None in a plain cluster, with a warning if other machines can reach the node."""
         if credentials is None:
             if self._certificate is not None:
                 _log.warning(
@@ -393,7 +393,7 @@ class Node:
             return None
         from cluster.node.security import NodeSecurity
 
-        return NodeSecurity(  # it asks for decisions later, because the pump is built after it
+        return NodeSecurity(  # reads the metadata lazily, because the node core is built later
             self.config,
             cluster_id,
             credentials,
@@ -405,12 +405,12 @@ class Node:
         )
 
     async def _decide_access(self, request: dict[str, Any]) -> None:
-        """Have the system document decide, and wait until this node knows it. Raises ClusterError."""
+        """Commit an access change, and wait until this node's metadata includes it. Raises ClusterError."""
         answer = await self.network.system_document.send("access", request)
         await self.network.system_document.wait_for_version(answer["version"])
 
     def _client_certificate(self) -> ClientCertificate | None:
-        """Raises ConfigurationInvalid."""
+        """Load the certificate presented to clients, if one is configured. Raises ConfigurationInvalid."""
         if not self.config.client_certificate:
             return None
         from cluster.node.security import ClientCertificate
@@ -418,7 +418,7 @@ class Node:
         return ClientCertificate(self.config)
 
     def _object_store(self) -> ObjectStore | None:
-        """What has the archive; None if the node has none. Raises ConfigurationInvalid."""
+        """Create the client for the archive, if one is configured. Raises ConfigurationInvalid."""
         if not self.config.archive:
             return None
         from cluster.node.object_store import ObjectStore
@@ -428,7 +428,7 @@ class Node:
         return ObjectStore(self.config.archive, "", self.config.archive_credentials, keys)
 
     def _span_export(self) -> SpanExport | None:
-        """Where traces go; None if nobody wants them. Raises ConfigurationInvalid."""
+        """Create the span exporter, if tracing is configured. Raises ConfigurationInvalid."""
         if not self.config.traces:
             return None
         from cluster.node.span_export import SpanExport
@@ -438,13 +438,13 @@ class Node:
     # -- background tasks and callbacks ------------------------------------------------------------------------------
 
     async def _flush_daily(self) -> None:
-        """RocksDB overwrites what was deleted when it rewrites its files. On a node that rests, it would never begin."""
+        """Flush daily. RocksDB purges deleted data only when it rewrites its files, which an idle node would never trigger."""
         while True:
             await asyncio.sleep(FLUSH_EVERY_S)
             self.storage.engine.begin_flush()
 
     async def _delete_outdated(self, store: ObjectStore) -> None:
-        """Keep the archive small while this node leads the system shard, and may write there."""
+        """Run archive retention while this node leads the system shard and may write to the archive."""
         from cluster.core.archiving.known import KnownHistory
         from cluster.node.retention import delete_outdated
 
@@ -458,19 +458,19 @@ class Node:
         await delete_outdated(store, self.storage.cluster_id.hex(), self.config.archive_days, leads, known)
 
     def _other_gateways(self) -> list[tuple[str, int]]:
-        """Where clients of this node may be sent; empty while the cluster has other worries."""
+        """Return the gateways to which clients may be redirected, or none while the cluster is unstable."""
         nodes, rules = self.network.members.node_statuses(), placement_rules(self.config) or PlacementRules()
         if not is_calm(nodes, self.gossip.liveness(), monotonic_ms(), rules) or not self._ready_for_clients():
             return []
         return other_gateways(nodes, self.node, self.network.members.nodes_not_to_lead)
 
     def _streams(self) -> Mapping[str, int]:
-        """The open streams of each principal. Each port bounds its own, so the port counts at which it has more."""
+        """Return each principal's open streams. The limit applies per port, so this is the higher of the two ports' counts."""
         client, http = self.gateways.client, self.gateways.http
         return client.streams if http is None else client.streams | http.streams
 
     def _ready_for_clients(self) -> bool:
-        """For load balancers: whether this node knows the cluster's decisions and reaches the leaders that clients need."""
+        """The readiness check: whether this node has the cluster metadata and can reach the leaders that clients need."""
         return self.core.metadata.current.version > 0 and not self.core.routes.unreachable_leaders.sends_away
 
     async def _introduce_to(self, host: str, port: int) -> JoinAnswer:
@@ -502,9 +502,7 @@ class Node:
     # -- the system document -----------------------------------------------------------------------------------------
 
     async def _create_system_document(self) -> None:
-        """The first leader of shard 0 writes the shard map that all initial nodes computed. Returns when the document
-        exists.
-        """
+        """Wait until the system document exists. The first leader of shard 0 creates it with the initial shard map."""
         shard_map = base64.b64encode(self.core.router.map.encode()).decode()
         listed = [register_message(initial_registration(each)) for each in self.network.saved_peers.cluster_file.first]
         factor = self.network.saved_peers.cluster_file.replication_factor
@@ -519,10 +517,10 @@ class Node:
                     _log.warning("the system document is not created yet", log_event("system_document_waits"))
             await asyncio.sleep(BOOTSTRAP_RETRY_MS / 1000)
 
-    # -- the end -----------------------------------------------------------------------------------------------------
+    # -- fatal errors ------------------------------------------------------------------------------------------------
 
     def _fail(self, error: BaseException) -> None:
-        """End the node: `wait` raises the error."""
+        """Log a fatal error, and make `wait` raise it."""
         if self._ended is None or self._ended.done():
             return
         reason = error.reason if isinstance(error, ClusterError) else type(error).__name__

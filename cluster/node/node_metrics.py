@@ -1,9 +1,9 @@
-"""What a node has, does and did, in numbers: for Prometheus (metrics.py) and for operators (AdminService.GetCounters).
+"""A node's gauges and counters, for Prometheus (`metrics.py`) and `AdminService.GetCounters`.
 
-They are computed when they are read, so they cost nothing while commands run. That takes several steps of the event loop if
-there are thousands of shards.
+They are computed on demand, so they add no cost to commands. With thousands of shards, the computation is spread over several
+iterations of the event loop.
 
-Invariant: a counter never falls while the process lives, also when a replica leaves the node.
+Invariant: a counter never decreases during the life of the process, even when a replica leaves the node.
 """
 
 from __future__ import annotations
@@ -72,9 +72,13 @@ COUNTERS: Final[Mapping[str, str]] = {
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """Where the figures come from. nodes: the status of every known node. resource_usage: measures disk and memory.
-    storage_bytes: what the storage engine has in memory. failures, flow_failures, expiries, packets: see `LabelledMetrics`.
-    streams_used: the largest part of its bound that a principal has.
+    """The data sources of a node's metrics.
+
+    nodes: returns the status of every known node.
+    resource_usage: measures disk and memory usage.
+    storage_bytes: returns the storage engine's memory usage.
+    failures, flow_failures, expiries, packets: see `LabelledMetrics`.
+    streams_used: returns the largest fraction of the stream limit that any principal is using.
     """
 
     loop: NodeLoop
@@ -92,7 +96,7 @@ class Sources:
 
 
 class NodeMetrics:
-    """The figures of one node. They are read in its event loop."""
+    """The metrics of one node, computed on demand in its event loop."""
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
@@ -100,10 +104,10 @@ class NodeMetrics:
             sources.loop.core, sources.failures, sources.flow_failures, sources.expiries, sources.packets
         )
         self.latest: Mapping[str, float] = {}
-        """What was read last, of figures without labels."""
+        """The unlabelled values from the last `read`."""
 
     async def read(self) -> Mapping[str, float]:
-        """All figures now, by name, as `name{label="value"}` if they have a label. NaN stands for what is not known."""
+        """Compute all metrics, keyed by name or by `name{label="value"}`. Unknown values are NaN."""
         node_metrics = {**await self._cluster(), **await self._replicas(), **self._process()}
         assert node_metrics.keys() == GAUGES.keys() | COUNTERS.keys(), "every metric is described and measured"
         self.latest = node_metrics
@@ -189,5 +193,5 @@ def _archive(core: NodeCore) -> dict[str, float]:
 
 
 def _bytes(mebibytes: int | None) -> float:
-    """NaN is also what Prometheus shows for an unknown figure."""
+    """Convert mebibytes to bytes, or None to NaN, which is how Prometheus represents an unknown value."""
     return math.nan if mebibytes is None else mebibytes * MEBIBYTE

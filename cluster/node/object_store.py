@@ -1,10 +1,10 @@
-"""The object store of the archive: S3, Google Cloud Storage, Azure, services that speak like one of them, or a folder.
+"""The client for the archive's store: S3, Google Cloud Storage, Azure, a compatible service, or a directory.
 
-Every call waits until the store answers or a time limit ends. The command line makes these calls as they are, a node from a
-thread (`cluster.node.archiving`).
+Every call blocks until the store responds or a timeout expires. The CLI calls it directly, and a node calls it from a thread
+(`cluster.node.archiving`).
 
-Invariant: nobody asks the machine for credentials unless the configuration says so. The library would do that by itself if it
-found no keys, and a request to a cloud's metadata address gives whoever answers there the trust of this process.
+Invariant: instance credentials are requested only if the configuration enables them. The library would fall back to them
+automatically, and the process would then trust any server that responds at the cloud's metadata address.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ KEYS: Final = {
         ("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_TENANT_ID", "AZURE_CLIENT_ID", "AZURE_CLIENT_SECRET"),
     ),
 }
-"""By the scheme of the URL: the variables that have the keys, in each way to give them."""
+"""For each URL scheme, the alternative sets of environment variables that supply credentials."""
 ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT", "AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT")
-"""Variables that name another service. The library wants to be told that one of them may do without TLS."""
+"""The variables that override the service endpoint. The library accepts an endpoint without TLS only if explicitly allowed."""
 REQUEST: Final = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=60)}
-"""The largest objects have 32 MiB."""
+"""The request timeouts, sized for the largest objects of 32 MiB."""
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=20)}
-"""A store that is busy for a moment is no news. Behind these, the caller decides when to try again."""
+"""The library's retries, which absorb transient errors. Once they are exhausted, the caller decides when to retry."""
 _CAUSE = re.compile(r'status code: (\d+ [^:\n]+)|<Code>(\w+)</Code>|message: "([^"]+)"|error: "([^"]+)"|kind: (Timeout)')
 
 
@@ -58,21 +58,23 @@ _PROBES: Final = "probe/"
 
 
 class Created(enum.Enum):
-    """What came of `ObjectStore.create`."""
+    """The result of `ObjectStore.create`."""
 
     NEW = enum.auto()
-    """The store has taken the object."""
+    """The object was created."""
     THERE = enum.auto()
-    """It was there already, with the same bytes."""
+    """The object already existed with the same contents."""
     OTHER = enum.auto()
-    """There is another object of this name."""
+    """A different object with this name exists."""
 
 
 class ObjectStore:
-    """The folder of one cluster below a URL; it satisfies `cluster.archive.objects.Objects`.
+    """A client for one cluster's directory under an archive URL. Implements `cluster.archive.objects.Objects`.
 
-    credentials: `environment` or `machine`, as the setting archive_credentials. keys: encrypt what is stored, and decrypt what
-    is read. Raises ConfigurationInvalid for a URL that is none, without credentials, and without the library.
+    credentials: `environment` or `machine`, as in the setting `archive_credentials`.
+    keys: the keys that encrypt and decrypt objects.
+
+    Raises ConfigurationInvalid if the URL is invalid, or if the credentials or the library are missing.
     """
 
     def __init__(self, url: str, cluster: str, credentials: str = "environment", keys: ArchiveKeys = NO_KEYS) -> None:
@@ -86,14 +88,16 @@ class ObjectStore:
         self._remote = None if self._root is not None else _open(self._library, url, credentials)
 
     def of(self, cluster: str) -> ObjectStore:
-        """The folder of another cluster below the same URL."""
+        """Return a client for another cluster's directory under the same URL."""
         other = copy(self)
         other._cluster = cluster
         return other
 
     def check_keys(self) -> None:
-        """Raises KeyMissing if this process could not read what others store, or would store openly what others encrypt. Raises
-        Unavailable.
+        """Check that this process's encryption keys match the archive's.
+
+        Raises KeyMissing if it could not decrypt existing objects, or would write plaintext to an encrypted archive. Also
+        raises Unavailable.
         """
         if self._keys:
             self.create(KEY, seal(self._cluster, 0, None, []))
@@ -101,11 +105,12 @@ class ObjectStore:
             self._find(KEY)
 
     def create(self, name: str, body: bytes) -> Created:
-        """Store an object unless there is one of this name. Raises KeyMissing if that one cannot be read, and Unavailable; then
-        nobody knows whether it is stored.
+        """Store an object unless one with this name exists.
 
-        That a name is taken does not say by whom. The library repeats a put whose answer was lost, and S3 says the same when it
-        has taken neither of two puts. So the object is read back.
+        A conflict does not identify the writer: the library retries a put whose response was lost, and S3 also reports a
+        conflict when it accepted neither of two puts. The object is therefore read back and compared.
+
+        Raises KeyMissing if the existing object cannot be decrypted, or Unavailable, in which case the outcome is unknown.
         """
         try:
             created = Created.NEW if self._put(name, self._keys.encrypt(name, body)) else self._compared(name, body)
@@ -116,7 +121,7 @@ class ObjectStore:
         return created
 
     def _put(self, name: str, body: bytes) -> bool:
-        """Whether the store has taken a new object; False if there is one of this name."""
+        """Create an object, and return False if one with this name exists."""
         client = self._client()
         if self._root is not None:
             return create_file(self._root / self._path(name), body, self._root / self._cluster)
@@ -127,10 +132,11 @@ class ObjectStore:
         return True
 
     def keeps_versions(self) -> bool:
-        """Whether the store keeps what is deleted as an old version. Buckets with versioning do, until a rule of theirs says
-        otherwise. This deletes an empty object and looks for it. Raises Unavailable.
+        """Whether the store retains deleted objects as old versions, as versioned buckets do until a lifecycle rule expires
+        them.
 
-        A store that keeps deleted objects where nobody can read them does not tell (soft delete).
+        The probe deletes an empty object and tries to read it back, so it cannot detect soft delete, which keeps objects
+        unreadable. Raises Unavailable.
         """
         client = self._client()
         if self._root is not None:
@@ -145,12 +151,12 @@ class ObjectStore:
         except FileNotFoundError:
             return False
         except self._library.exceptions.PermissionDeniedError:
-            return True  # there is a version, and these keys may not read it
+            return True  # a version exists, but these credentials cannot read it
         except self._errors as error:
             raise self._unavailable(error) from error
 
     def _compared(self, name: str, body: bytes) -> Created:
-        """What there is under a name that is taken. Encrypted, the same object has other bytes each time."""
+        """Compare an existing object with `body`. Encryption is randomized, so this compares plaintext."""
         try:
             there = self._find(name)
         except ArchiveDamaged:
@@ -160,25 +166,27 @@ class ObjectStore:
         return Created.THERE if there == body else Created.OTHER
 
     def names(self, prefix: str) -> list[str]:
-        """The names of all objects that begin with this, sorted. Raises Unavailable."""
+        """Return the sorted names of all objects with this prefix. Raises Unavailable."""
         return sorted([name for page in self.pages(prefix) for name in page])
 
     def pages(self, prefix: str) -> Iterator[list[str]]:
-        """The same page by page, so that not all are in memory. Folders have no order. Raises Unavailable."""
+        """Yield the names with this prefix in pages, to bound memory. A directory lists them unordered. Raises Unavailable."""
         start, above = self._path(prefix), len(self._path(""))
         try:
-            for page in self._client().list(start.rpartition("/")[0], chunk_size=1_000):  # it knows whole folders alone
+            for page in self._client().list(start.rpartition("/")[0], chunk_size=1_000):  # lists only whole directories
                 yield [found["path"][above:] for found in page if found["path"].startswith(start)]
         except self._errors as error:
             raise self._unavailable(error) from error
 
     def folders(self, folder: str) -> list[str]:
-        """The names of the folders in a folder, sorted. All of them end with a slash. Raises Unavailable."""
+        """Return the sorted subdirectories of a directory, each with a trailing slash. Raises Unavailable."""
         return [f"{path.removeprefix(self._path(''))}/" for path in self._folders(self._path(folder))]
 
     def read(self, name: str) -> bytes:
-        """Raises ObjectGone if there is none of this name, ArchiveDamaged and KeyMissing if it cannot be decrypted, and
-        Unavailable if the store does not answer.
+        """Read an object.
+
+        Raises ObjectGone if it does not exist, ArchiveDamaged or KeyMissing if it cannot be decrypted, and Unavailable if the
+        store does not respond.
         """
         body = self._find(name)
         if body is None:
@@ -186,12 +194,12 @@ class ObjectStore:
         return body
 
     def start(self, name: str, size: int) -> bytes:
-        """The first bytes of an object; all if there are no more. Some fewer if it is encrypted. Raises what `read` does."""
+        """Read up to `size` bytes from the start of an object, or slightly fewer if it is encrypted. Raises like `read`."""
         try:
             start = bytes(self._client().get_range(self._path(name), start=0, length=size))
             return self._keys.decrypt(name, start, whole=False)
         except self._errors:
-            return self.read(name)[:size]  # an empty object has no first byte; any other error comes again
+            return self.read(name)[:size]  # a range read fails on an empty object; any other error recurs
 
     def has(self, name: str) -> bool:
         """Whether an object exists. Raises Unavailable."""
@@ -200,11 +208,11 @@ class ObjectStore:
         except FileNotFoundError:
             return False
         except self._errors:
-            return self._stored(name) is not None  # an empty object has no first byte; any other error comes again
+            return self._stored(name) is not None  # a range read fails on an empty object; any other error recurs
         return True
 
     def delete(self, name: str) -> None:
-        """Delete an object. That it is not there is no error. Raises Unavailable."""
+        """Delete an object if it exists. Raises Unavailable."""
         try:
             self._client().delete(self._path(name))
         except FileNotFoundError:
@@ -213,12 +221,12 @@ class ObjectStore:
             raise self._unavailable(error) from error
 
     def clusters(self) -> list[str]:
-        """The names of all folders below the URL: the ids of the clusters that write there. Raises Unavailable."""
+        """Return the IDs of the clusters that have a directory under the URL. Raises Unavailable."""
         return self._folders("")
 
     @property
     def _errors(self) -> tuple[type[Exception], ...]:
-        """How calls of the library fail. What a service cannot do at all is no error of its own."""
+        """The exceptions that the library raises. It reports unsupported operations as NotImplementedError."""
         return self._library.exceptions.BaseError, NotImplementedError, OSError
 
     def _folders(self, path: str) -> list[str]:
@@ -243,15 +251,15 @@ class ObjectStore:
         return f"{self._cluster}/{name}"
 
     def _client(self) -> Any:
-        """The library's store. A folder is looked for each time, and never made: it may be a disk that is not mounted."""
+        """Return the library's store. A local root is checked on every call and never created, because it may be unmounted."""
         if self._root is None:
             return self._remote
         if not self._root.is_dir():
             raise self._unavailable(FileNotFoundError("there is no such folder"))
-        return self._library.store.LocalStore(self._root, automatic_cleanup=True)  # with the last object its folder goes
+        return self._library.store.LocalStore(self._root, automatic_cleanup=True)  # removes empty directories
 
     def _make_durable(self, name: str) -> None:
-        """Object stores do this before they answer, and folders do not. Other users of the machine may not read them either."""
+        """Sync a local file and its directories, and make them private to this user. Remote stores need neither."""
         if self._root is None:
             return
         path = self._root / self._path(name)
@@ -261,13 +269,13 @@ class ObjectStore:
                 os.fsync(file.fileno())
             for folder in path.relative_to(self._root).parents:
                 sync_directory(self._root / folder)
-                if folder.name:  # the root is the user's own
+                if folder.name:  # the user manages the root's permissions
                     tighten(self._root / folder)
         except OSError as error:
             raise self._unavailable(error) from error
 
     def _unavailable(self, error: Exception, why: str = "") -> Unavailable:
-        """The library's messages have many lines. Say what the store or the system said. why: what it means."""
+        """Condense the library's multi-line error to the cause that the store or the OS reported. why: an explanation."""
         causes = ["".join(found) for found in _CAUSE.findall(str(error))]
         if isinstance(error, OSError) and error.errno == errno.EROFS:
             why = _READ_ONLY
@@ -276,12 +284,12 @@ class ObjectStore:
 
 
 def address_of(url: str) -> str:
-    """One spelling for all URLs of a store."""
+    """Return the canonical form of a store's URL."""
     return str(_folder(url) or url.rstrip("/"))
 
 
 def _folder(url: str) -> Path | None:
-    """The folder that this names; None for a remote store. Only in URLs a percent sign begins the code of a character."""
+    """Return the directory that `url` names, or None for a remote store. Only `file:` URLs are percent-decoded."""
     if url.startswith("/"):
         return Path(url)
     return Path(unquote(url.removeprefix("file://"))) if url.startswith("file:") else None
@@ -299,7 +307,7 @@ def _library() -> Any:
 
 
 def _open(library: Any, url: str, credentials: str) -> Any:
-    """The library's client of a store. It reads regions, endpoints and the like from the environment itself."""
+    """Create the library's client, which reads the region, endpoint and similar options from the environment."""
     keys = {} if credentials == "machine" else _keys(url)
     plain = any(os.environ.get(name, "").startswith("http:") for name in ENDPOINTS)
     options = {**REQUEST, "allow_http": plain}
@@ -310,12 +318,12 @@ def _open(library: Any, url: str, credentials: str) -> Any:
 
 
 def _keys(url: str) -> dict[str, str]:
-    """The keys in the environment, as the library names them."""
+    """Return the credentials from the environment, under the library's option names."""
     scheme = url.partition(":")[0]
     ways = KEYS[scheme]
     for way in ways:
         if all(os.environ.get(name) for name in way):
-            # For Azure, a variable could prefer the machine to keys that are there.
+            # For Azure, an environment variable could otherwise give instance credentials precedence over these.
             first = {"azure_credential_type": "auto"} if scheme == "az" else {}
             return first | {name.lower(): os.environ[name] for name in way}
     wanted = ", or ".join([" and ".join(way) for way in ways])

@@ -1,6 +1,6 @@
-"""Divides the files and sockets that the process may have open (RLIMIT_NOFILE).
+"""Divides the process's file descriptor limit (RLIMIT_NOFILE) among its consumers.
 
-Without shares, whoever asks next gets nothing: the storage engine for a table file, or another node, as often as a client.
+Without budgets, running out of descriptors would affect the storage engine and peers as readily as clients.
 """
 
 from __future__ import annotations
@@ -15,18 +15,19 @@ from cluster.http2.spare_files import are_short, kept, limit
 from cluster.logs import log_event
 
 FEW: Final = 4096
-"""With fewer, the number of clients is worth a warning."""
+"""Below this limit, the node warns about how few clients it can accept."""
 _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenFiles:
-    """How many of each kind there may be.
+    """The file descriptor budget of each consumer.
 
-    tables: table files of the storage engine. peers: connections that other nodes have dialled. clients, http: connections at
-    `client_port` and `http_port`.
+    tables: table files of the storage engine.
+    peers: inbound connections from other nodes.
+    clients, http: connections on `client_port` and `http_port`.
 
-    Invariant: three sixteenths are left for everything else: connections to other nodes, gossip, metrics, logs, code.
+    Invariant: three sixteenths of the limit remain for outbound peer connections, gossip, metrics, logs and code.
     """
 
     tables: int
@@ -36,20 +37,20 @@ class OpenFiles:
 
 
 def divide(files: int) -> OpenFiles:
-    """The shares of a limit."""
+    """Divide a file descriptor limit into budgets."""
     sixteenth = files // 16
     return OpenFiles(tables=4 * sixteenth, peers=2 * sixteenth, clients=6 * sixteenth, http=sixteenth)
 
 
 def open_files() -> OpenFiles:
-    """The shares of this process."""
+    """Return the budgets for this process's limit."""
     return divide(limit())
 
 
 def raise_limit() -> None:
-    """Allow this process as many open files as the system lets it have."""
+    """Raise the soft limit on open files to the hard limit."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):  # some systems name a hard limit that they do not grant
+    with contextlib.suppress(ValueError, OSError):  # some systems report a hard limit that they do not grant
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     allowed = limit()
     if allowed < FEW:
@@ -61,13 +62,13 @@ def raise_limit() -> None:
 
 
 class Shortage:
-    """Whether this process has too few open files left for new connections. Logged when it begins and when it ends."""
+    """A monitor that logs when the process runs short of file descriptors for new connections, and when it recovers."""
 
     def __init__(self) -> None:
         self._short = False
 
     def look(self) -> bool:
-        """Look again."""
+        """Return whether descriptors are short, and log any change."""
         short = are_short()
         if short != self._short:
             self._short = short

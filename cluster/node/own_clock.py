@@ -1,7 +1,7 @@
-"""Tells the log of this machine that its clock is wrong, and what that costs.
+"""Logs a warning when this machine's clock is skewed, and explains the consequences.
 
-The other nodes only see that something is wrong with this one. In a secure cluster they drop its gossip from a minute on
-(`cluster.security.sealing`), and take it for dead.
+Other nodes see only the symptoms. In a secure cluster, they drop this node's gossip once the skew reaches a minute
+(`cluster.security.sealing`), and then consider it dead.
 """
 
 from __future__ import annotations
@@ -14,19 +14,22 @@ from cluster.logs import log_event
 from cluster.overview.words import duration
 
 RIGHT_MS: Final = RESIGN_OFF_MS / 2
-"""Below this the clock counts as right again, so that one at the limit is not reported again and again."""
+"""The skew below which the clock counts as correct again. The hysteresis prevents repeated warnings near the limit."""
 _log = logging.getLogger(__name__)
 
 
 class OwnClock:
-    """clocks: what this node knows of all clocks."""
+    """A monitor that logs the skew of this machine's clock relative to the other nodes.
+
+    clocks: this node's estimates of the clock offsets.
+    """
 
     def __init__(self, clocks: Clocks) -> None:
         self._clocks = clocks
         self._wrong = False
 
     def look(self, nodes: int) -> None:
-        """Compare the clock with the others, and log it if it went wrong or is right again. nodes: how many the cluster has."""
+        """Log when the clock becomes skewed or recovers. nodes: the size of the cluster."""
         if not self._clocks.off and not self._wrong:
             return
         ahead_ms = self._clocks.own_ahead_ms(nodes)

@@ -1,4 +1,4 @@
-"""How many packets this node has sent to each peer, and how many of them again: in the last seconds, and since its start."""
+"""Counts the TCP packets sent and retransmitted to each peer, both recently and since startup."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ ByPeer = dict[NodeId, Packets]
 
 
 class PeerPackets:
-    """take: the packets since it was called last. totals: since the start."""
+    """Per-peer counters of sent and retransmitted TCP packets.
+
+    take: returns the counts since its previous call.
+    totals: the counts since startup.
+    """
 
     def __init__(self, take: Callable[[], Mapping[NodeId, Packets]]) -> None:
         self._take = take
@@ -21,7 +25,7 @@ class PeerPackets:
         self.totals: ByPeer = {}
 
     def look(self, now_s: float) -> None:
-        """Called often. The kernel is asked once for each slice."""
+        """Update the counts. This is cheap to call often, because it queries the kernel only once per time slice."""
         if now_s < self._due_s:
             return
         self._due_s = now_s + SLICE_S
@@ -30,7 +34,7 @@ class PeerPackets:
         _add(self.totals, taken)
 
     def recent(self, now_s: float) -> ByPeer:
-        """Those of the last seconds."""
+        """Return the counts in the recent time slices."""
         found: ByPeer = {}
         for each in self._slices.recent(now_s)[1]:
             _add(found, each)

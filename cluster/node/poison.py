@@ -1,15 +1,15 @@
-"""Finds commands that end their process, so that replay does not end it again for ever.
+"""Detects poison commands, which crash the process, so that log replay does not cause a crash loop.
 
-Handlers are not able to end their node by anything that they are allowed to do. A bug of Moot or a hole in the sandbox may let
-one do it all the same. So a marker of the running command is written to a memory-mapped page before the command runs; the
-kernel keeps the page when the process dies. The next start counts it. A command that ended the process twice is suspected, and
-is treated like one that the guard has interrupted (`cluster.shard.parking`).
+No permitted action of a handler can crash its node, but a bug in Moot or a hole in the sandbox might. Before each command runs,
+the node therefore writes a marker to a memory-mapped page, which the kernel preserves if the process dies. The next start
+counts the crash. A command that has crashed the process twice becomes a suspect, and is treated as if the guard had interrupted
+it (`cluster.shard.parking`).
 
-A command that the guard cannot interrupt holds the event loop. The watchdog, a thread, then ends the process; or the kernel
-does, if the command never returns from C (`cluster.node.guard`). Both leave the stack in a file. That proves that the command
-was the cause, so it is suspected at once.
+A command that the guard cannot interrupt blocks the event loop. The watchdog thread then kills the process, or the kernel does
+if the command is stuck in C (`cluster.node.guard`). In both cases the stack is written to a file. That proves the command was
+the cause, so it becomes a suspect immediately.
 
-Writing the page takes well under a microsecond and no system call. If a power failure loses it, one count is missing.
+Writing the marker takes well under a microsecond and no system call. If a power loss discards it, one crash goes uncounted.
 """
 
 from __future__ import annotations
@@ -43,16 +43,16 @@ _log = logging.getLogger(__name__)
 
 
 def authors_line(stack: str) -> str:
-    """The innermost line of an author's code in a stack that `faulthandler` wrote, as `file.py:12`; empty if there is none."""
+    """Return the innermost line of document code in a `faulthandler` stack dump, as `file.py:12`, or an empty string."""
     innermost = _AUTHORS_FRAME.search(stack)
     return ":".join(innermost.groups()) if innermost else ""
 
 
 class PageMarker:
-    """The marker of the running command, and the counts of commands that ended the process, in one data directory.
+    """A crash-surviving marker of the running command, with a persistent count of the crashes that each command has caused.
 
-    poison_hook: TEST HOOK, off when empty: the process exits at a payload that contains this text. halt_hook: the same, but
-    the replica halts, as after an error in Moot.
+    poison_hook: a test hook; the process exits on a payload that contains this string. Disabled if empty.
+    halt_hook: a similar test hook that halts the replica instead, as an internal error would.
     """
 
     def __init__(self, directory: Path, poison_hook: str = "", halt_hook: str = "") -> None:
@@ -68,15 +68,15 @@ class PageMarker:
         finally:
             os.close(descriptor)
         self.stack_file = os.open(directory / STACK_FILE, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
-        """The descriptor that receives the stacks of all threads when the process ends because it is stuck."""
+        """The file descriptor that receives the stacks of all threads when a stuck process is killed."""
         self.was_stuck = os.fstat(self.stack_file).st_size > 0
-        """Whether the last process was ended because it was stuck."""
+        """Whether the previous process was killed because it was stuck."""
         self.stuck_at: dict[tuple[int, int, int], str] = {}
-        """The author's line at which it was stuck, by the place of the command."""
+        """The line of document code at which the previous process was stuck, keyed by (shard, index, offset)."""
         self._count_last_ending()
 
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """Mark the command that runs next."""
+        """Mark the command that is about to run."""
         _MARKER.pack_into(self._page, 0, _ACTIVE, shard, index, offset)
         if self._hook and self._hook in command.payload:
             os._exit(HOOK_EXIT_CODE)
@@ -84,7 +84,7 @@ class PageMarker:
             raise ApplyHalted("the payload contains the text of the setting halt_hook")
 
     def clear(self) -> None:
-        """No command runs."""
+        """Mark that no command is running."""
         self._page[0] = 0
 
     @property
@@ -92,12 +92,12 @@ class PageMarker:
         return self._page[0] != 0
 
     def running(self) -> tuple[int, int, int]:
-        """(shard, index, offset) of the command that was marked last."""
+        """Return (shard, index, offset) of the most recently marked command."""
         _, shard, index, offset = _MARKER.unpack_from(self._page, 0)
         return shard, index, offset
 
     def suspected(self, shard: int, index: int) -> int | None:
-        """The offset of a suspected command in this entry of the log, None if there is none."""
+        """Return the offset of a suspected command in this log entry, or None."""
         if not self._counts:
             return None
         for (at_shard, at_index, offset), count in self._counts.items():
@@ -106,7 +106,7 @@ class PageMarker:
         return None
 
     def suspects(self) -> list[tuple[int, int, int]]:
-        """Every suspected command."""
+        """Return (shard, index, offset) of every suspected command."""
         return sorted(place for place, count in self._counts.items() if count >= ENDINGS_TO_SUSPECT)
 
     def close(self) -> None:
@@ -131,7 +131,7 @@ class PageMarker:
         self.clear()
 
     def _load_counts(self) -> dict[tuple[int, int, int], int]:
-        """A damaged file counts as empty: the next two ends of the process find the command again."""
+        """Load the crash counts. A corrupt file counts as empty, because two more crashes identify the command again."""
         try:
             rows = json.loads(self._counts_path.read_text())
             return {(int(shard), int(index), int(offset)): int(count) for shard, index, offset, count in rows}
@@ -140,7 +140,10 @@ class PageMarker:
 
 
 class Watchdog:
-    """Ends the process when one command runs longer than `limit_ms` of wall-clock time, which is far above any legal budget."""
+    """A thread that kills the process if one command runs for longer than `limit_ms` of wall-clock time.
+
+    The limit is far above any valid step budget.
+    """
 
     def __init__(self, marker: PageMarker, limit_ms: int) -> None:
         self._marker = marker
@@ -157,7 +160,7 @@ class Watchdog:
             self._thread.join(timeout=1)
 
     def _watch(self) -> None:
-        """Look four times within the limit whether the same command still runs."""
+        """Check, four times per `limit_ms`, whether the same command is still running."""
         seen: tuple[int, int, int] | None = None
         since_ms = 0.0
         while not self._stopped.wait(self._limit_ms / 4000):

@@ -1,8 +1,8 @@
-"""Finds out whether the machine went down while the node ran. Then writes that were not synced may be lost.
+"""Detects whether the machine went down while the node was running, in which case unsynced writes may be lost.
 
-The kernel keeps such writes when only the process ends. So the node stores the kernel's boot id at its start, and removes it
-after the last sync of an orderly stop. Another boot id at the next start means a power loss. On a system without boot ids,
-every crash counts as one.
+The kernel preserves unsynced writes if only the process dies. The node therefore stores the kernel's boot ID at startup, and
+removes it after the last sync of a clean shutdown. A different boot ID at the next start indicates a power loss. On a system
+without boot IDs, every crash counts as a power loss.
 """
 
 from __future__ import annotations
@@ -21,14 +21,18 @@ _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 class PowerRecord(Struct, frozen=True):
-    """boot_id: of the kernel under which the node runs; None after an orderly stop. lost_before: see `PowerLossDetector`."""
+    """The stored state of the power loss detector.
+
+    boot_id: the kernel's boot ID while the node is running, or None after a clean shutdown.
+    lost_before: see `PowerLossDetector`.
+    """
 
     boot_id: str | None = None
     lost_before: int = 0
 
 
 def kernel_boot_id() -> str:
-    """The id of the machine's present boot; empty if the system has none."""
+    """Return the kernel's current boot ID, or an empty string if the system has none."""
     try:
         return _BOOT_ID.read_text().strip()
     except OSError:
@@ -36,9 +40,10 @@ def kernel_boot_id() -> str:
 
 
 class PowerLossDetector:
-    """Durably records a start of the node. generation: the node's boot generation. Raises OSError.
+    """A detector of power losses between two runs of a node. Creating it durably records the start, and can raise OSError.
 
-    lost_before: the newest boot generation that followed a power loss; 0 if none has.
+    generation: the node's boot generation.
+    lost_before: the latest boot generation that followed a power loss, or 0.
     """
 
     def __init__(self, directory: Path, generation: int, boot_id: str) -> None:
@@ -49,7 +54,7 @@ class PowerLossDetector:
         self._write(boot_id)
 
     def stopped(self) -> None:
-        """All writes are synced, and no more follow."""
+        """Record a clean shutdown. Call this after the last write has been synced."""
         with suppress(OSError):  # a reboot then counts as a power loss, which is safe
             self._write(None)
 

@@ -1,9 +1,9 @@
-"""Which spaces may have pages for everybody: `class Kanban(Document, page="static/index.html")`.
+"""Determines which spaces may serve public pages, as declared by `class Kanban(Document, page="static/index.html")`.
 
-A gateway asks this before it passes on a request that proves nothing. The code itself decides what is public. A node may not
-have compiled it, so here only its text is looked at.
+The gateway checks this before it forwards an unauthenticated request. The document code makes the final decision about what is
+public. This node may not have compiled that code, so the check only searches its source.
 
-Invariant: requests without a proof reach no leader of a space whose code has no `page=`.
+Invariant: unauthenticated requests never reach a leader of a space whose code has no `page=` option.
 """
 
 from __future__ import annotations
@@ -16,14 +16,17 @@ from typing import Final
 from cluster.shard.model.metadata_cache import MetadataCache
 
 SINCE_FORMAT: Final = 3
-"""Nodes that do not know such pages cannot be in a cluster with code of this format."""
+"""The first bundle format with public pages. A cluster at this format has no nodes that predate the feature."""
 KNOWN_MAX: Final = 4_096
 _OPTION: Final = re.compile(rb'^class\s[^:]{1,1000}\bpage\s*=|"page"\s*:\s*"static/', re.MULTILINE)
-"""Of a class, and of a manifest."""
+"""Matches the option in a class definition or in a manifest."""
 
 
 class PublicPages:
-    """bundle: the code with a hash, if it is on this node."""
+    """A cached check of whether a space's code may declare a public page.
+
+    bundle: returns the bundle with a given hash, or None if this node does not have it.
+    """
 
     def __init__(self, metadata: MetadataCache, bundle: Callable[[bytes], bytes | None]) -> None:
         self._metadata = metadata
@@ -31,7 +34,7 @@ class PublicPages:
         self._known: OrderedDict[bytes, bool] = OrderedDict()
 
     def may_have(self, space: str) -> bool:
-        """Whether code that documents of this space get has the option."""
+        """Whether any code that is being served to this space's documents has the `page` option."""
         known = self._metadata.find_space(space)
         if known is None or self._metadata.current.bundle_format < SINCE_FORMAT:
             return False
@@ -48,7 +51,7 @@ class PublicPages:
         if found is None:
             bundle = self._bundle(code_hash)
             if bundle is None:
-                return False  # it is on its way to this node
+                return False  # the bundle has not reached this node yet
             found = self._known[code_hash] = _OPTION.search(bundle) is not None
             if len(self._known) > KNOWN_MAX:
                 self._known.popitem(last=False)

@@ -1,7 +1,7 @@
-"""Disk and memory of this node. Gossip spreads the figures, so that any node can show those of all.
+"""Measures this node's disk and memory usage. Gossip distributes the values, so any node can report them for all nodes.
 
-They are rounded, so that small changes cause no messages. What cannot be measured is unknown (None), and never an error: a node
-without a free file descriptor can still serve.
+Values are rounded so that small changes cause no gossip. A failed measurement yields None rather than an error, because a node
+that is out of file descriptors can still serve.
 """
 
 from __future__ import annotations
@@ -19,18 +19,20 @@ from cluster.gossip.messages import MEBIBYTES_MAX
 Figure = TypeVar("Figure")
 
 STEPS: Final = 16
-"""A figure is rounded down to a multiple of a sixteenth to an eighth of itself."""
+"""Values are rounded down with a granularity between a sixteenth and an eighth of the value."""
 MEBIBYTE: Final = 1 << 20
 FREED_ON_DEMAND: Final = ("active_file", "inactive_file", "slab_reclaimable")
-"""Caches of files: the system counts them as used by a container, and frees them for whoever needs memory."""
+"""File caches, which count toward a container's usage but are reclaimed under memory pressure."""
 _CONTAINER = Path("/sys/fs/cgroup")
-"""Where a container sees its own limits (cgroup version 2)."""
+"""The directory in which a container reads its own limits (cgroup v2)."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResourceUsage:
-    """disk_permille: the used part of the disk. memory_free_mib: what is left of the machine, or of the container if that is
-    less.
+    """A measurement of a node's disk and memory usage. Unknown values are None.
+
+    disk_permille: the used fraction of the disk, in thousandths.
+    memory_free_mib: the available memory of the machine or the container, whichever is less.
     """
 
     disk_permille: int | None
@@ -40,7 +42,7 @@ class ResourceUsage:
 
 
 def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
-    """Measure now. Takes a fifth of a millisecond. reserved_bytes: of the disk, for this node; they count as free."""
+    """Measure the current usage, in about 0.2 ms. reserved_bytes: the size of the disk reserve, which counts as free."""
     disk = _known(lambda: shutil.disk_usage(data_dir))
     memory = _known(lambda: psutil.Process().memory_info().rss)
     free = _known(lambda: min(psutil.virtual_memory().available, _left_in_container()))
@@ -53,7 +55,7 @@ def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
 
 
 def _mebibytes(count: int) -> int:
-    """A number of bytes as gossip can tell it. Network file systems may report more than that."""
+    """Convert bytes to rounded mebibytes, capped at what gossip can encode. Network file systems can report more."""
     return min(coarse(count // MEBIBYTE), MEBIBYTES_MAX)
 
 
@@ -65,13 +67,13 @@ def _known(measurement: Callable[[], Figure]) -> Figure | None:
 
 
 def coarse(figure: int) -> int:
-    """Round a figure down, so that it seldom changes."""
+    """Round a value down so that it rarely changes."""
     step = 1 << max(0, figure.bit_length() - STEPS.bit_length() + 1)
     return figure // step * step
 
 
 def _left_in_container() -> float:
-    """Bytes that the container may still take; infinite outside of one, or if it has no limit."""
+    """Return the memory available to the container in bytes, or infinity if there is no container or no limit."""
     try:
         limit, used, stat = [
             (_CONTAINER / name).read_text().strip() for name in ("memory.max", "memory.current", "memory.stat")

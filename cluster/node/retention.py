@@ -1,13 +1,14 @@
-"""Deletes from the archive what no moment of the last `archive_days` needs, by the rule of `cluster.archive.retention`.
+"""Deletes archive objects that are not needed to restore any point in the last `archive_days`.
 
-The node that leads the system shard does it, once a day and one object after the other, from a thread that nobody waits for. If
-two nodes do it, neither minds.
+The policy is in `cluster.archive.retention`. The leader of the system shard applies it daily, one object at a time, in a daemon
+thread. Concurrent runs on two nodes are safe.
 
-Bases go before the entries behind them, and the end of each base before its records. So whoever reads the archive meanwhile
-finds no base of which something is missing.
+Bases are deleted before the log entries that follow them, and a base's end marker before its checkpoints. A concurrent reader
+therefore never finds a partial base that appears complete.
 
-Invariant: nothing is deleted until this run has read the bases that replace it, with their packs and code. Nothing is deleted
-from an archive with a shard or a line that the cluster does not know.
+Invariants:
+- A run deletes an object only after it has read the bases that replace it, including their packs and bundles.
+- Nothing is deleted from an archive that contains a shard or a log lineage (`line`) unknown to the cluster.
 """
 
 from __future__ import annotations
@@ -38,18 +39,22 @@ from cluster.restore.catalog import Archive
 
 EVERY_S: Final = 24 * 3600.0
 LOOK_EVERY_S: Final = 3600.0
-"""How often a node looks whether it is its turn."""
+"""How often a node checks whether it should run retention."""
 PAUSE_S: Final = 0.01
-"""Between two objects. The thread shares a core with the node."""
+"""The pause between objects, because the thread shares a CPU core with the node."""
 READ_BYTES: Final = (64 * 1024, 32 * 1024 * 1024)
-"""Read of an object with log entries: enough to see those of some thousand shards; if it is not, everything."""
+"""How much of a log object to read for its index: first enough for a few thousand shards, and then the whole object."""
 _log = logging.getLogger(__name__)
 
 
 async def delete_outdated(
     store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], known: Callable[[], KnownHistory]
 ) -> None:
-    """Runs for ever. store: the folder of this cluster. leads: whether it is the turn of this node."""
+    """Run retention daily until cancelled.
+
+    store: this cluster's directory in the archive.
+    leads: returns whether this node is responsible for retention.
+    """
     stopped, thread = threading.Event(), None
     try:
         while True:
@@ -90,16 +95,16 @@ def _warn(error: Exception) -> None:
 
 
 def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: KnownHistory) -> Iterator[tuple[str, bool]]:
-    """The objects that were looked at, and whether they are outdated, in the order in which they are to be deleted.
+    """Yield the name of each examined object and whether it has expired, in deletion order.
 
-    Raises Unavailable, and ArchiveDamaged if the archive lacks code or holds another history.
+    Raises Unavailable, or ArchiveDamaged if a bundle is missing or the archive contains a foreign history.
     """
     folders = [folder for line in store.folders(BASES) for folder in store.folders(line)]
     bases = [base for base in map(parse_base_name, folders) if base is not None]
     complete: dict[BaseName, BaseEnd] = {}
     named: set[str] = set()
     for base in bases:
-        with suppress(ArchiveDamaged):  # it was never finished
+        with suppress(ArchiveDamaged):  # the base was never completed
             body = store.read(base.end)
             complete[base] = decode_end(body, cluster, base)
             named |= decode_files(body, cluster, base)
@@ -141,7 +146,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
 
 
 def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day: str) -> None:
-    """Raise ArchiveDamaged for an object of another history. That history may need any of the older objects."""
+    """Raise ArchiveDamaged if an object belongs to a foreign history, which could depend on any older object."""
     if not (known.has_shard(shard, day) and known.has_line(line)):
         raise ArchiveDamaged(f"{name} has shard {shard} in line {line}, which this cluster does not know", object=name)
 
@@ -154,9 +159,9 @@ def _needed(
     now_ms: int,
     known: KnownHistory,
 ) -> Generator[tuple[str, bool], None, Needed | None]:
-    """See `needed_for`. A base replaces no older one if it cannot be read, or is from an abandoned run.
+    """Return the result of `needed_for`, ignoring bases that are unreadable or come from an abandoned run.
 
-    Yields the objects that it reads, as `judged` does.
+    Yields the objects that it reads, like `judged`.
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
@@ -170,12 +175,12 @@ def _needed(
                 continue
             del usable[base]
             if not any((other.shard, other.line) == (base.shard, base.line) for other in usable):
-                return None  # the past of this line is in an older one
+                return None  # without a usable base, this lineage depends on an older one
     return needed
 
 
 def _read(checks: BaseChecks, base: BaseName, end: BaseEnd) -> Generator[tuple[str, bool], None, bool]:
-    """Whether a base can be restored."""
+    """Read a base, and return whether it can be restored."""
     for name, damage in checks.read(base, end):
         if damage is not None:
             _warn(damage)
@@ -185,7 +190,7 @@ def _read(checks: BaseChecks, base: BaseName, end: BaseEnd) -> Generator[tuple[s
 
 
 def _logs_before(store: ObjectStore, day: str) -> Iterator[tuple[str, str]]:
-    """The log objects of earlier days, each with its day."""
+    """Yield the name and day of each log object from before `day`."""
     for folder in store.folders(LOGS):
         if folder < LOGS + day:
             for page in store.pages(folder):
@@ -193,7 +198,7 @@ def _logs_before(store: ObjectStore, day: str) -> Iterator[tuple[str, str]]:
 
 
 def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:
-    """None if this release cannot tell. Such an object stays, because a shard may need it."""
+    """Return the index of a log object, or None if it is unreadable. Such an object is kept, because a shard may need it."""
     for size in READ_BYTES:
         with suppress(ArchiveDamaged):
             try:

@@ -1,6 +1,6 @@
-"""What a node of a secure cluster has and a plain one has not: proof for its peers, sealed gossip, TLS and tokens for clients.
+"""The security state of a node in a secure cluster: peer authentication, gossip encryption, and client TLS and tokens.
 
-Only nodes with secrets import this module.
+Nodes of a plain cluster do not import this module.
 """
 
 from __future__ import annotations
@@ -40,12 +40,20 @@ _log = logging.getLogger(__name__)
 
 
 class NodeSecurity:
-    """One node's part. access: the newest decisions about access that it knows. decide: changes them. certificate: None if the
-    cluster signs it. make_durable: has the decisions on disk that the node knows.
+    """The credentials and authenticators of one node in a secure cluster.
 
-    key: the fingerprint of this node's own one. proof, shown, seal: for its peers. tls, identity, names, host: for the gateway.
-    removed: names of authorities that were removed. issuer_keys: to be stopped with the node. admin: for AdminService. This is
-    an `OwnSecrets`, too: when its secrets are replaced, all of these go on with the new ones.
+    It implements `OwnSecrets`: when the cluster's secrets are rotated, all of its components switch to the new ones.
+
+    access: returns the access configuration from this node's cluster metadata.
+    decide: commits a change to that configuration.
+    certificate: the certificate presented to clients, or None if the cluster's CA issues it.
+    removed: returns the names of removed authorities.
+    make_durable: persists this node's cluster metadata.
+    key: the fingerprint of this node's key.
+    proof, shown, seal: the peer authenticator, the credentials for introductions, and the gossip cipher.
+    tls, identity, names, host: the gateway's security configuration.
+    issuer_keys: the refresher of issuer keys, which must be stopped with the node.
+    admin: the security state for `AdminService`.
     """
 
     def __init__(
@@ -73,7 +81,7 @@ class NodeSecurity:
         self._folder = SecretsFolder(Path(config.data_dir))
         self._credentials = credentials
         self._waiting: Secrets | None = None
-        """Newer secrets, for which the disk had no room."""
+        """Newer secrets that could not be stored because the disk was full."""
         self.key = key_fingerprint(credentials.key)
         contexts = credentials.contexts(cluster_id, config.node_id)
         self.proof = PeerAuthenticator(contexts, cluster, key_of, lambda: access().distrusted, self._is_unaware, refused_peer)
@@ -85,7 +93,7 @@ class NodeSecurity:
         self.host = config.secure_client_host
         self.names = _names(config)
         self._hosts = (*self.names, config.advertised_host)
-        """Also 0.0.0.0, as which a lone node may be known: its own machine can dial that."""
+        """Can include 0.0.0.0, which a single node may advertise and its own machine can connect to."""
         self._own_tls = gateway_context(self._gateway_certificate(secrets))
         self._certificate = certificate
         self.tls = self._own_tls if certificate is None else certificate.context_beside(self._own_tls)
@@ -96,23 +104,26 @@ class NodeSecurity:
         return secrets.sign_gateway(self._cluster_id.hex(), self._node, self._hosts, time.time())
 
     def _is_unaware(self) -> bool:
-        """Whether this node got secrets that replaced stolen ones, and does not know the decision about that yet. Mostly it was
-        away then.
+        """Whether this node holds secrets that replaced stolen ones, but its metadata does not include that rotation yet.
+
+        Usually the node was offline during the rotation.
         """
         secrets = self._credentials.secrets
         return secrets.replaced_stolen and secrets.number > self._access().secrets.number
 
     @property
     def shown(self) -> Shown:
-        """What this node introduces itself with. While it is unaware, it asks who has its own secrets or later ones: they may
-        have been replaced again, and then nobody else can tell it.
+        """The credentials with which this node introduces itself.
+
+        While `_is_unaware` holds, it accepts peers with the same or later secrets. The secrets may have been rotated again, and
+        then only those peers can update it.
         """
         return self._shown_unaware if self._is_unaware() else self._shown
 
     def _use(self, secrets: Secrets) -> None:
-        """Go on with these secrets. Connections stay open, but for streams of clients whose tokens do not count any more.
+        """Switch to these secrets. Connections stay open, except for client streams whose tokens are no longer valid.
 
-        Raises OSError, because TLS reads certificates from files; nothing has changed then.
+        Raises OSError, because TLS loads certificates from files. In that case nothing has changed.
         """
         credentials = replace(self._credentials, secrets=secrets)
         contexts = credentials.contexts(self._cluster_id, self._node)
@@ -148,9 +159,7 @@ class NodeSecurity:
         return former[0].clients_until_s if former else 0
 
     def expiries(self) -> dict[str, float]:
-        """What is no longer valid at some time, unless somebody renews it; with that time, Unix seconds. What the cluster signs
-        for its own nodes does not expire.
-        """
+        """Return the expiry time, in Unix seconds, of each credential that needs renewal. Node certificates do not expire."""
         found = {} if self._certificate is None else {"client_certificate": self._certificate.expires_s}
         if self.clients_until_s > time.time():
             found["former_secrets"] = self.clients_until_s
@@ -164,17 +173,20 @@ class NodeSecurity:
 
     def take_own(self, wanted: SecretsInForce) -> None:
         if self._waiting is not None and self._waiting.fingerprint == wanted.fingerprint:
-            self._take(self._waiting, wanted)  # if they were made here, their file `next-` may be gone
+            self._take(self._waiting, wanted)  # if this node generated them, their `next-` file may be gone
         else:
             self._take(self._folder.load_next(wanted.number, wanted.fingerprint), wanted)
 
     def _take(self, secrets: Secrets | None, wanted: SecretsInForce) -> None:
-        """Without room on the disk the node goes on with its old secrets, and is asked again. If those were stolen, it must
-        not: then this raises OSError.
+        """Store and use new secrets. If the disk is full, keep the old ones until the next attempt.
+
+        If the old secrets were stolen, the node must not keep them, and this raises OSError instead.
         """
         if secrets is None:
             return
-        self._make_durable()  # or a power cut leaves it unaware, and it hears nobody: no other node may have these yet
+        # Persist the rotation first. After a power loss, the node would otherwise accept only peers with the new secrets, and
+        # there may be none yet.
+        self._make_durable()
         try:
             self._folder.store(secrets)
             self._use(secrets)
@@ -201,9 +213,12 @@ class NodeSecurity:
 
 
 class ClientCertificate:
-    """The certificate that clients get if the cluster does not sign it itself: the files `client_certificate` and `client_key`.
+    """An externally issued TLS certificate for the gateway, loaded from the files `client_certificate` and `client_key`.
 
-    context: for the gateway. expires_s: when it is no longer valid, Unix seconds. Raises ConfigurationInvalid.
+    context: the gateway's TLS context.
+    expires_s: the certificate's expiry time, in Unix seconds.
+
+    Raises ConfigurationInvalid if the files cannot be loaded.
     """
 
     def __init__(self, config: NodeConfig) -> None:
@@ -211,21 +226,21 @@ class ClientCertificate:
         try:
             self._versions = self._now()
             self._newest = self._read()
-        except (OSError, ValueError) as error:  # an ssl.SSLError is an OSError
+        except (OSError, ValueError) as error:  # includes ssl.SSLError
             raise ConfigurationInvalid(
                 f"{config.client_certificate} and {config.client_key} are not a certificate chain and its key "
                 f"(PEM, not encrypted): {error}",
                 field="client_certificate",
             ) from None
-        # Loading a new pair into a used context leaves the old one there too, if its key is of another type.
+        # Each renewal gets a new context, because an existing context keeps its old certificate if the key type differs.
         self.context = self._read()
         self.context.sni_callback = self._choose
         self._own: ssl.SSLContext | None = None
 
     def context_beside(self, own: ssl.SSLContext) -> ssl.SSLContext:
-        """The context, with a certificate of the cluster for callers who ask for `localhost`.
+        """Return the TLS context, configured to present the cluster-issued certificate to clients that request `localhost`.
 
-        Whoever has the secrets of a node knows the cluster's authority, and no public name of the node: see `moot --node-data`.
+        A client that uses a node's secrets (`moot --node-data`) knows the cluster's CA, but not the node's public names.
         """
         self._own = own
         return self.context
@@ -248,7 +263,7 @@ class ClientCertificate:
         return context
 
     def renew(self) -> None:
-        """Read the files again if they changed. Clients get the old certificate while the new one is wrong."""
+        """Reload the files if they have changed. The old certificate stays in use while the new one is invalid."""
         try:
             now = self._now()
             if now != self._versions:
@@ -264,7 +279,7 @@ class ClientCertificate:
             )
 
     async def follow(self) -> None:
-        """Use renewed certificates. Runs for ever."""
+        """Poll for renewed certificates until cancelled."""
         while True:
             await asyncio.sleep(RENEWAL_CHECK_S)
             self.renew()

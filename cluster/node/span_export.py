@@ -1,7 +1,8 @@
-"""Hands spans to a collector, with OpenTelemetry. Only nodes with the setting `traces` import this.
+"""Exports spans to an OpenTelemetry collector. Only nodes with the setting `traces` import this module.
 
-Invariant: spans have no contents of documents, and keys only with `traces_keys`. No turn waits for the collector: a thread
-sends the spans, and drops those for which it has no room.
+Invariants:
+- Spans never contain document contents, and contain document keys only if `traces_keys` is on.
+- No turn waits for the collector. A thread sends the spans, and spans are dropped if its queue is full.
 """
 
 from __future__ import annotations
@@ -32,19 +33,22 @@ except ImportError as error:
 
 PATH: Final = "/v1/traces"
 EVERY_MS: Final = 1_000.0
-"""How long spans wait for others, to be sent together."""
+"""The batching delay for spans."""
 EXPORT_S: Final = 5.0
-"""How long one request to the collector may take, with its repetitions."""
+"""The timeout of one export request, including retries."""
 STOP_S: Final = 2.0
-"""How long a node that stops waits until the last spans are sent."""
+"""How long a stopping node waits for the last spans to be sent."""
 _log = logging.getLogger(__name__)
-logging.getLogger("opentelemetry").setLevel(logging.CRITICAL)  # it has a line for each attempt
+logging.getLogger("opentelemetry").setLevel(logging.CRITICAL)  # the library logs every failed attempt
 _KINDS: Final = {CALL: SpanKind.SERVER, FORWARD: SpanKind.CLIENT}
 _RECORDED: Final = TraceFlags(TraceFlags.SAMPLED)
 
 
 class SpanExport:
-    """Of one node. processor: takes the spans in the place of the collector."""
+    """The exporter of one node's spans to an OpenTelemetry collector.
+
+    processor: receives the spans instead of the collector, if given.
+    """
 
     def __init__(self, config: NodeConfig, processor: SpanProcessor | None = None) -> None:
         self._node = config.node_id
@@ -56,13 +60,13 @@ class SpanExport:
         self._scope = InstrumentationScope("moot")
 
     def send(self, spans: Iterable[Span]) -> None:
-        """Pass on spans that have ended."""
+        """Queue finished spans for export."""
         ahead_ns = time.time_ns() - int(monotonic_ms() * 1_000_000)
         for span in spans:
             self._processor.on_end(self._converted(span, ahead_ns))
 
     def _converted(self, span: Span, ahead_ns: int) -> ReadableSpan:
-        """ahead_ns: of the wall clock, before the monotonic one."""
+        """Convert a span to OpenTelemetry's type. ahead_ns: the wall clock minus the monotonic clock."""
         trace, above = int.from_bytes(span.parent[:TRACE_BYTES], "big"), span.parent[TRACE_BYTES:]
         about = {f"moot.{name}": value for name, value in span.about.items() if name != "key" or self._shows_keys}
         return ReadableSpan(
@@ -79,14 +83,14 @@ class SpanExport:
         )
 
     async def stop(self) -> None:
-        """Give the last spans a moment to leave."""
+        """Flush the remaining spans, waiting at most STOP_S."""
         ending = threading.Thread(target=self._processor.shutdown, daemon=True)
         ending.start()
         await asyncio.to_thread(ending.join, STOP_S)
 
 
 class _Exporter(OTLPSpanExporter):
-    """Sends spans, and has a line in the log when that begins to fail, and when it works again."""
+    """An OTLP exporter that logs when exports start failing and when they recover."""
 
     def __init__(self, url: str) -> None:
         super().__init__(url, timeout=EXPORT_S)
@@ -105,5 +109,5 @@ class _Exporter(OTLPSpanExporter):
 
 
 def collector_url(setting: str) -> str:
-    """Where a collector takes traces: at the path of the standard, unless the setting names one."""
+    """Return the collector's URL, with the standard OTLP path unless the setting includes a path."""
     return setting if "/" in setting.partition("://")[2] else setting + PATH

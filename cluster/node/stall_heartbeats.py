@@ -1,15 +1,15 @@
-"""Sends heartbeats while one step of the pump takes long.
+"""Sends heartbeats while a long step of the node core blocks the event loop.
 
-A node works in turns, in one thread. Some steps cannot be divided: the view of a document with 250,000 rows, or loading it. If
-its heartbeats stopped meanwhile, every shard that the node leads would elect another leader, and the next read of that document
-would stop that one too.
+A node runs its turns in one thread, and some steps are indivisible, such as loading a document with 250,000 rows or computing
+its view. If heartbeats stopped meanwhile, every shard that the node leads would elect a new leader, and the next read of that
+document would stall the new leader too.
 
-So a thread looks a few times within an election timeout whether the pump is still in the step that it was in. Then it repeats
-the last round of heartbeats. That claims nothing new. Answers to it count from the time at which the round was first sent, so a
-repeated round confirms no read and prolongs no lease. Peers promise not to vote for longer than the leader counts on.
+A thread therefore checks several times per election timeout whether the core is in a long step, and if so resends the last
+round of heartbeats. This asserts nothing new. Responses are dated to the round's first transmission, so a resent round neither
+confirms a read nor extends a lease. Peers merely withhold their votes for longer than the leader assumes.
 
-A node that is stuck for good must lose its shards: after `step_ms_max` the thread is silent. Only steps of the pump count, and
-what operators' calls do with `NodeLoop.run_long`. While the node waits for its disk, nothing is repeated.
+A permanently stuck node must lose its shards, so the thread stops resending after `step_ms_max`. Only steps of the core and
+admin work in `NodeLoop.run_long` are covered. Nothing is resent while the node waits for its disk.
 """
 
 from __future__ import annotations
@@ -25,30 +25,35 @@ from cluster.logs import log_event
 from cluster.transport.peer import PeerTransport
 
 LOOKS_PER_TIMEOUT = 5
-"""How often the thread looks within an election timeout. It is all that an idle node pays."""
+"""The number of checks per election timeout. They are the only cost on an idle node."""
 LOOK_MS_MAX = 200.0
-"""The thread looks at least this often, so that it sees what a long turn does."""
+"""The maximum interval between checks, so that every slow turn is sampled."""
 _log = logging.getLogger(__name__)
 
 
 class StallHeartbeater:
-    """clock_ms: the clock of the loop. election_timeout_ms: of this node's replicas. step_ms_max: see above."""
+    """A thread that resends heartbeats while the event loop is blocked, to prevent needless elections.
+
+    clock_ms: the loop's clock.
+    election_timeout_ms: the election timeout of this node's replicas.
+    step_ms_max: the step duration after which the thread stops resending.
+    """
 
     def __init__(
         self, transport: PeerTransport, clock_ms: Callable[[], float], election_timeout_ms: float, step_ms_max: float
     ) -> None:
         self.repeated = 0
-        """How many rounds were repeated."""
+        """The number of rounds resent."""
         self.on_look: Callable[[float], None] = lambda now_ms: None
-        """Called with the time at each look, in the thread."""
+        """Called in the thread at each check, with the current time."""
         self._transport = transport
         self._clock_ms = clock_ms
         self._look_ms = min(election_timeout_ms / LOOKS_PER_TIMEOUT, LOOK_MS_MAX)
         self._step_ms_max = step_ms_max
         self._lock = threading.Lock()
-        """Held while the thread sends. The loop ends a step only outside of that, and then uses the transport itself."""
+        """Held while the thread sends. The loop acquires it to end a step, so the two never use the transport concurrently."""
         self._step: tuple[float, Repeatable] | None = None
-        """When the step began that the loop is in, and what to repeat meanwhile."""
+        """The start time of the current step, and the heartbeats to resend during it."""
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="long steps", daemon=True)
 
@@ -61,16 +66,16 @@ class StallHeartbeater:
             self._thread.join(timeout=1)
 
     def begin(self, now_ms: float, repeatable: Repeatable | None) -> None:
-        """The loop enters a step in which it does not touch the transport. All frames until now were handed to that."""
+        """Begin a step that does not use the transport. All earlier frames must already have been passed to the transport."""
         self._step = (now_ms, repeatable) if repeatable is not None else None
 
     def end(self) -> None:
-        """The loop leaves the step. The thread sends nothing from now on."""
+        """End the step. The thread sends nothing after this returns."""
         with self._lock:
             self._step = None
 
     def look(self) -> None:
-        """Repeat the heartbeats if the loop is in a long step."""
+        """Resend the heartbeats if the loop is in a long step."""
         self.on_look(self._clock_ms())
         with self._lock:
             if self._step is None:

@@ -1,10 +1,10 @@
-"""Finds reads that end their process, so that a viewer who reconnects does not end it again.
+"""Detects reads that hang the process, so that a reconnecting viewer cannot cause a crash loop.
 
-The guard cannot interrupt a single call into C, so the kernel ends the process (`cluster.node.guard`). The running read is
-named in a memory-mapped page, which survives that. The next start puts it into quarantine (`cluster.documents.quarantine`). If
-the same function was stuck in two documents, it is refused in all documents of that code.
+The guard cannot interrupt a single call into C, so the kernel kills the process (`cluster.node.guard`). The running read is
+recorded in a memory-mapped page that survives the crash, and the next start quarantines it (`cluster.documents.quarantine`). If
+the same function hangs in two documents, it is quarantined in all documents with that code.
 
-A read is blamed only if the process was stuck. A process that is killed from outside is often within an innocent read.
+A read is blamed only if the process was stuck, because an external kill often happens during a harmless read.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from cluster.logs import log_event
 from cluster.node.guard import Guard
 
 PAUSE_S: Final = 3600.0
-"""The quarantine after the first end of the process. It doubles with each further one."""
+"""The length of the quarantine after the first crash. It doubles with each further crash."""
 RECORDS_MAX: Final = 256
 _HEADER_BYTES: Final = 3
-"""Whether a read runs, and the length of its name."""
+"""One byte for whether a read is running, and two for the length of its name."""
 _REFUSED: Final = "%(what)s of %(document)s is refused for %(pause_s)d s, or until new code is deployed: %(why)s"
 _encode = msgspec.msgpack.Encoder().encode
 _log = logging.getLogger(__name__)
 
 
 class StuckRead(msgspec.Struct, frozen=True):
-    """A read that ended the process `count` times. until_s: the end of its quarantine, in Unix seconds."""
+    """A record of a read that has crashed the process `count` times. until_s: the end of its quarantine, in Unix seconds."""
 
     read: Read
     count: int
@@ -45,7 +45,10 @@ class StuckRead(msgspec.Struct, frozen=True):
 
 
 class StuckReads:
-    """The host of the quarantine in one data directory. was_stuck: whether the last process was ended because it was stuck."""
+    """A persistent record of the reads that hung this node's process. Implements `quarantine.Host`.
+
+    was_stuck: whether the previous process was killed because it was stuck.
+    """
 
     def __init__(self, directory: Path, guard: Guard, *, was_stuck: bool, wall_s: Callable[[], float] = time.time) -> None:
         self._path = directory / "stuck_reads.json"
@@ -64,7 +67,7 @@ class StuckReads:
         self.end()
 
     def attach(self) -> None:
-        """Become the host of this process's quarantine, and refuse the reads that ended earlier processes."""
+        """Register as the host of this process's quarantine, and add the reads that crashed earlier processes."""
         QUARANTINE.attach(self)
         aborted = ReadAborted("crash", Runaway("crash").told)
         for record in self._records.values():
@@ -88,7 +91,7 @@ class StuckReads:
             self._page[1 : _HEADER_BYTES + len(name)] = len(name).to_bytes(2) + name
             self._named = read
         self._page[0] = 1
-        if self._guard.is_between_steps:  # credit for a watch, or an operator's call
+        if self._guard.is_between_steps:  # a read outside a turn, caused by watch credit or an admin call
             self._guard.begin_step()
             asyncio.get_running_loop().call_soon(self._guard.end_step)
 
@@ -101,7 +104,7 @@ class StuckReads:
         _log.error(_REFUSED, log_event("read_interrupted", **_about(read, runaway.message, pause_ms / 1000)))
 
     def _running(self) -> Read | None:
-        """The read that the page names as running."""
+        """Return the read that the page marks as running, if any."""
         if not self._page[0]:
             return None
         name = self._page[_HEADER_BYTES : _HEADER_BYTES + int.from_bytes(self._page[1:_HEADER_BYTES])]
@@ -120,7 +123,7 @@ class StuckReads:
         replace_file(self._path, msgspec.json.encode(list(self._records.values())[-RECORDS_MAX:]))
 
     def _load(self) -> dict[Read, StuckRead]:
-        """A damaged file counts as empty: the next end of the process finds the read again."""
+        """Load the records. A corrupt file counts as empty, because the next crash identifies the read again."""
         try:
             return {each.read: each for each in msgspec.json.decode(self._path.read_bytes(), type=list[StuckRead])}
         except (OSError, ValueError):

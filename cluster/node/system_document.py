@@ -1,7 +1,6 @@
-"""Commands that a node sends on its own behalf: to the system document, which holds what the cluster decided, and to other
-documents for an operator.
+"""Sends a node's own commands: to the system document, which holds the cluster metadata, and to documents for admin calls.
 
-They take the same way as commands of clients. An idempotency key makes a repeated command run at most once.
+They take the same path as client commands. An idempotency key ensures that a retried command runs at most once.
 """
 
 from __future__ import annotations
@@ -42,10 +41,11 @@ from cluster.shardmap.nodes import RegisteredNode
 COMMAND_TIMEOUT_MS = 10_000.0
 COMMAND_ATTEMPTS_MAX = 40
 IN_DOUBT_S = 8.0
-"""How long a command that may have run is repeated at least, because only this node has its key. That is longer than an
-election, and shorter than clients wait."""
+"""The minimum time for which a command with an unknown outcome is retried, because only this node has its idempotency key. It
+is longer than an election and shorter than the client timeout.
+"""
 COMPILING_S = 6.0
-"""How long a command waits for code that its leader compiles. Callers have their own time limits, and may come again."""
+"""How long a command waits for the leader to compile its code. Callers have their own timeouts, and can retry."""
 VERSION_POLL_MS = 10
 VERSION_POLLS_MAX = 1000
 PAUSE_MS_MIN = 50
@@ -55,7 +55,11 @@ Ask = Callable[[Operation, float], Awaitable[Reply]]
 
 
 class SystemDocumentClient:
-    """Sends messages to the system document. entropy: returns n random bytes. sender: as the document sees it."""
+    """A node's client for the system document, which holds the cluster metadata.
+
+    entropy: returns n random bytes.
+    sender: the principal that the document sees as the sender.
+    """
 
     def __init__(
         self, core: NodeCore, ask: Ask, entropy: Callable[[int], bytes] = os.urandom, sender: Principal = OPERATOR
@@ -66,18 +70,18 @@ class SystemDocumentClient:
         self._sender = sender
 
     def on_behalf_of(self, caller: str) -> SystemDocumentClient:
-        """A client whose messages carry the name of the caller for whom this node sends them."""
+        """Return a client whose messages are attributed to `caller`."""
         return SystemDocumentClient(self._core, self._ask, self._entropy, on_behalf_of(caller))
 
     def registered_node(self, name: str) -> RegisteredNode:
-        """A node of the cluster, removed ones included. Raises UnknownNode; Unavailable before the registry exists."""
+        """Look up a node, even a removed one. Raises UnknownNode, or Unavailable if the registry does not exist yet."""
         nodes = self._core.metadata.current.nodes
         if not nodes:
             raise Unavailable("this cluster is just being made", retry_after_ms=500)
         return registry.get(nodes, name)
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
-        """Send a message until it is answered, and return the answer. Raises ClusterError."""
+        """Send a message with retries, and return the response. Raises ClusterError."""
         body = msgspec.json.encode(payload)
         operation = Operation(1, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(self._sender), channel, body)
         reply = await send_until_answered(self._ask, operation, also_retry=UnknownDocument.reason, entropy=self._entropy)
@@ -85,7 +89,7 @@ class SystemDocumentClient:
         return answer
 
     async def decide(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
-        """Have the system document decide, and wait until this node knows it. Raises ClusterError, see `refusal_of`."""
+        """Commit a metadata change, and wait until this node has applied it. Raises ClusterError; see `refusal_of`."""
         try:
             answer = await self.send(channel, payload)
         except HandlerRefused as refused:
@@ -94,7 +98,7 @@ class SystemDocumentClient:
         return answer
 
     async def catch_up(self) -> None:
-        """Wait until this node knows all that is decided by now. Raises ClusterError; nothing has changed then."""
+        """Wait until this node's metadata includes all changes committed so far. Raises ClusterError, without side effects."""
         operation = Operation(1, Kind.READ, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR))
         try:
             reply = await send_until_answered(self._ask, operation, keyed=False)
@@ -103,9 +107,7 @@ class SystemDocumentClient:
             raise Unavailable(f"this node does not know the newest decisions: {error.message}", retry_after_ms=1000) from None
 
     async def wait_for_version(self, version: int) -> None:
-        """Wait until this node knows the decisions of `version`, so that the caller can rely on them here. Raises
-        Unavailable.
-        """
+        """Wait until this node's metadata has reached `version`. Raises Unavailable on timeout."""
         for _ in range(VERSION_POLLS_MAX):
             if self._core.metadata.current.version >= version:
                 return
@@ -114,9 +116,7 @@ class SystemDocumentClient:
 
 
 def refusal_of(refused: HandlerRefused) -> ClusterError:
-    """The error that the system document raised, without its details; `refused` itself if it is no class of
-    `cluster.errors`.
-    """
+    """Reconstruct the system document's error, without its details. Returns `refused` if it is not from `cluster.errors`."""
     kind = getattr(errors, refused.details.get("name", ""), None)
     if isinstance(kind, type) and issubclass(kind, ClusterError):
         return kind(refused.message)
@@ -132,10 +132,13 @@ async def send_until_answered(
     keyed: bool = True,
     entropy: Callable[[int], bytes] = os.urandom,
 ) -> Reply:
-    """Send a command until it is answered.
+    """Send a command, and retry it after retryable errors.
 
-    keyed: send it under one idempotency key. also_retry: the reason of an error that is repeated although it is not retryable.
-    Raises ClusterError; OutcomeUnknown, or Unavailable with `applied` unknown, when the command may have run or may still.
+    keyed: whether all attempts share one idempotency key.
+    also_retry: the reason of one more error to retry, although it is not marked retryable.
+
+    Raises ClusterError. If the command may have run or may still run, that is OutcomeUnknown, or Unavailable with `applied`
+    unknown.
     """
     operation.session = entropy(IDENTITY_BYTES) if keyed else b""
     began_s = asyncio.get_running_loop().time()
@@ -158,8 +161,8 @@ async def send_until_answered(
         if attempt >= COMMAND_ATTEMPTS_MAX and (not in_doubt or past_s >= IN_DOUBT_S):
             break
         await asyncio.sleep(max(failure.retry_after_ms, PAUSE_MS_MIN) / 1000)
-    if in_doubt:  # callers repeat what has changed nothing, and that would be another command
+    if in_doubt:  # otherwise the caller would retry under a new key, and the command could run twice
         raise Unavailable(last.message, applied=Applied.UNKNOWN, retry_after_ms=last.retry_after_ms) from last
-    if isinstance(last, NotLeader | StaleRoute | Transferring):  # callers choose no leader, and repeat only this error
+    if isinstance(last, NotLeader | StaleRoute | Transferring):  # callers do no routing, and retry only Unavailable
         raise Unavailable(last.message, retry_after_ms=last.retry_after_ms) from last
     raise last

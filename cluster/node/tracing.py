@@ -1,8 +1,7 @@
-"""Decides which calls of clients are recorded in traces, and notes a span for each. The steps below it are noted where they are
-taken (`cluster.shard.model.traces`).
+"""Samples client calls for tracing, and records a root span for each. `cluster.shard.model.traces` records child spans.
 
-A call is recorded if its caller records it. Of those without a trace, `traces_permille` are. A call that fails by a fault, or
-takes long, always has its own span, but none below it: before that, nobody knew that it would be of interest.
+A call follows its caller's sampling decision. Calls without a trace context are sampled at the rate `traces_permille`. A call
+that is slow or fails with an internal fault always gets a span, but no child spans, because that is known only at its end.
 """
 
 from __future__ import annotations
@@ -26,14 +25,14 @@ if TYPE_CHECKING:
     from cluster.node.span_export import SpanExport
 
 _FAULTS: Final = frozenset(error.reason for error in (ClusterError, BudgetExceeded, HandlerFailed, OutcomeUnknown, Poisoned))
-"""What nobody refuses on purpose."""
+"""The error reasons that indicate a fault rather than a deliberate rejection."""
 _PROMPT: Final = COMMAND_KINDS | {Kind.READ, Kind.ADD}
-"""Other operations may wait for something, and are not slow then."""
+"""The operations that should complete promptly. Others can wait by design, so they never count as slow."""
 _NAMES_CHANNEL: Final = frozenset((Kind.SEND, Kind.ADD))
 
 
 class Sampler:
-    """Chooses so many of a thousand calls, at random. It costs only for those that it chooses."""
+    """A random sampler that selects `permille` of every thousand calls. It does work only for the calls that it selects."""
 
     def __init__(self, permille: int, source: random.Random) -> None:
         self._share = permille / 1000
@@ -41,13 +40,13 @@ class Sampler:
         self._next = self._gap()
 
     def _gap(self) -> float:
-        """How many calls are passed over before the next one."""
+        """Return the number of calls to skip before the next sampled one."""
         if self._share in (0, 1):
             return 0 if self._share else math.inf
         return math.log(1 - self._source.random()) // math.log(1 - self._share)
 
     def choose(self, count: int) -> list[int]:
-        """The places of those of the next `count` calls that are chosen."""
+        """Return the indexes of the sampled calls among the next `count`."""
         chosen = []
         while self._next < count:
             chosen.append(int(self._next))
@@ -57,7 +56,7 @@ class Sampler:
 
 
 class Tracing:
-    """Of one node."""
+    """The tracing state of one node: its sampler, pending spans and exporter."""
 
     def __init__(self, config: NodeConfig, traces: Traces, source: random.Random, export: SpanExport) -> None:
         self.slow_ms = config.traces_slow_ms or math.inf
@@ -68,23 +67,23 @@ class Tracing:
         traces.spans = []
 
     def open(self, loop: NodeLoop, deliver: Deliver, times: CallTimes) -> ClientStream:
-        """A new stream of a client."""
+        """Open a client stream whose calls are traced."""
         return _TracedStream(self, loop, deliver, times)
 
     def flush(self) -> None:
-        """Export what has ended since the last time. Called after each turn."""
+        """Export the spans that have finished since the last call. Called after each turn."""
         if self.traces.spans:
             spans, self.traces.spans = self.traces.spans, []
             self._export.send(spans)
 
     async def stop(self) -> None:
-        """Export the rest."""
+        """Export the remaining spans, and stop the exporter."""
         self.flush()
         await self._export.stop()
 
 
 class _TracedStream(ClientStream):
-    """One client's stream on a node that exports traces."""
+    """A client's stream on a node that exports traces."""
 
     def __init__(self, tracing: Tracing, loop: NodeLoop, deliver: Deliver, times: CallTimes) -> None:
         super().__init__(loop, deliver, times)
@@ -93,7 +92,7 @@ class _TracedStream(ClientStream):
 
 
 class TracedCalls(OpenCalls):
-    """The calls of one client stream that wait for their answer, and the traces of some."""
+    """A tracker of the in-flight calls of one client stream, which also records spans for them."""
 
     def __init__(self, times: CallTimes, tracing: Tracing, stream: Stream) -> None:
         super().__init__(times)
@@ -101,7 +100,7 @@ class TracedCalls(OpenCalls):
         self._stream = stream
         self._open: dict[int, Operation] = {}
         self._recorded: dict[int, tuple[Context, Context]] = {}
-        """The contexts above and within the spans of calls that are recorded from the beginning."""
+        """The parent context and the span context of each call that was sampled on arrival."""
         self._parents: Mapping[int, str] = {}
 
     def follow(self, parents: Mapping[int, str]) -> None:
@@ -140,7 +139,7 @@ class TracedCalls(OpenCalls):
         super().answered(events, now_ms)
 
     def _ended(self, operation: Operation, reply: Reply, since_ms: float, now_ms: float, *, slow: bool) -> None:
-        """Note the span of a call if it is recorded, or is to be now."""
+        """Record a call's span if the call was sampled, was slow, or failed with a fault."""
         error = "" if reply.failure is None else reply.failure.reason
         recorded = self._recorded.pop(reply.id, None)
         if recorded is None:

@@ -1,8 +1,8 @@
-"""Writes the alert rules for Prometheus and the dashboard for Grafana, from the definitions of the metrics:
+"""Generates the Prometheus alert rules and the Grafana dashboard:
 
     python deploy/monitoring/generate.py
 
-A name that no node has ends this with an error. What to do about each alert is in docs/operations.md.
+It fails if they refer to a metric that nodes do not export. The runbook for each alert is in docs/operations.md.
 """
 
 from __future__ import annotations
@@ -39,7 +39,12 @@ P99: Final = "histogram_quantile(0.99, sum by (job, instance, le) (rate(moot_cal
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """name: in Prometheus after `Moot`. when: what must be true, for so many minutes. text: what a person reads first."""
+    """A Prometheus alert rule.
+
+    name: the alert's name, without the prefix `Moot`.
+    when: the expression that must hold for `minutes` before the alert fires.
+    text: the alert's summary.
+    """
 
     name: str
     severity: str
@@ -102,7 +107,7 @@ ALERTS: Final = (
     Alert(
         "PacketsLost",
         "warning",
-        # What goes to a dead node is all lost, and MootNodeDown tells of that.
+        # All packets to a dead node are lost, which MootNodeDown already reports.
         f"{RESENT} > 0.03 and moot_peer_silence_seconds < 10",
         5,
         "{{ $labels.instance }} sends {{ $value | humanizePercentage }} of its packets to {{ $labels.peer }} again",
@@ -131,7 +136,7 @@ ALERTS: Final = (
     Alert(
         "ClockWrong",
         "warning",
-        # The nodes with right clocks agree. Seen from the wrong one, all others are off.
+        # Take the minimum over observers, because a node with a skewed clock sees all other clocks as skewed.
         "min by (job, peer) (abs(moot_peer_clock_ahead_seconds)) > 0.5 and on (job) max by (job) (moot_nodes_known) > 2",
         2,
         "the clock of {{ $labels.peer }} is {{ $value }} s off",
@@ -146,7 +151,7 @@ ALERTS: Final = (
     Alert(
         "FlowWaits",
         "warning",
-        # A part that fails runs again at least once an hour.
+        # A failing flow segment is retried at least once an hour.
         "max by (job, space) (increase(moot_space_flow_failures_total[70m])) > 0",
         0,
         "a flow of the space {{ $labels.space }} does not go on, because its code fails",
@@ -187,8 +192,10 @@ ALERTS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """lines: what each shows, by its legend. Every `%` in an expression stands for the labels that choose the cluster.
-    empty: what it means if there are none.
+    """A time series panel of the Grafana dashboard.
+
+    lines: the expression for each legend. Each `%` in an expression is replaced by the label selector of the cluster.
+    empty: the text shown when there is no data.
     """
 
     title: str
@@ -250,13 +257,13 @@ PANELS: Final = {
     ),
 }
 WIDTH: Final = 24
-"""Of a row in Grafana."""
+"""The width of a row in Grafana's grid."""
 HEIGHT: Final = 7
 IN_A_ROW: Final = 4
 
 
 def rules() -> str:
-    """The file of rules."""
+    """Return the contents of alerts.yaml."""
     listed = []
     for alert in ALERTS:
         rule: dict[str, Any] = {"alert": f"Moot{alert.name}", "expr": alert.when}
@@ -269,7 +276,7 @@ def rules() -> str:
 
 
 def dashboard() -> str:
-    """The file that Grafana imports."""
+    """Return the contents of dashboard.json."""
     panels: list[dict[str, Any]] = []
     top = 0
     for row, listed in PANELS.items():
@@ -316,7 +323,7 @@ def _panel(panel: Panel, position: dict[str, int]) -> dict[str, Any]:
 
 
 def unknown_names(text: str) -> set[str]:
-    """Metrics that stand in a text, and that no node has."""
+    """Return the metric names in `text` that nodes do not export."""
     return set(re.findall(r"\bmoot_\w+", text)) - METRICS
 
 

@@ -1,34 +1,34 @@
-"""AdminService of a node: what operators ask and order.
+"""A node's implementation of AdminService, the API for operators.
 
-| file | what it does |
+| File | Purpose |
 |---|---|
-| `service.py` | finds the function that answers a method; begin here |
-| `context.py` | what these functions use of their node, and look-ups that several of them share |
-| `node_loop.py` | what they use of its loop |
-| `status.py` | health of the cluster, the list of nodes |
-| `shards.py` | intervals, leaders and configurations of shards |
-| `moves.py` | moves a replica, transfers leadership |
+| `service.py` | dispatches each method to its handler; start reading here |
+| `context.py` | the handlers' dependencies on the node, and shared lookups |
+| `node_loop.py` | the handlers' interface to the node's loop |
+| `status.py` | reports cluster health and lists nodes |
+| `shards.py` | reports the hash ranges, leaders and configurations of shards |
+| `moves.py` | moves replicas and transfers leadership |
 | `splits.py` | splits a shard |
-| `placement.py` | explains what places replicas, freezes shards |
+| `placement.py` | explains replica placement, and freezes it |
 | `drain.py` | drains, decommissions and removes nodes |
-| `maintenance.py` | maintenance of one node at a time |
-| `upgrade.py` | ends an upgrade to this release |
-| `recovery.py` | recovers shards that lost their majority for good |
+| `maintenance.py` | puts one node at a time into maintenance mode |
+| `upgrade.py` | finalizes a rolling upgrade to this release |
+| `recovery.py` | recovers shards from permanent quorum loss |
 | `held_alarms.py` | releases the alarms and asks of a restored cluster |
-| `document_time.py` | how far documents are ahead of the clocks, and for how long |
-| `spaces.py` | deploys code to spaces, rolls it back |
-| `balances.py` | what spaces use, and what is paid for them |
-| `diagnostics.py` | what a node gives for a bug report |
-| `recent_work.py` | whose work took the node's time lately, and what else hindered its clients |
-| `settings.py` | what owners set for their spaces |
-| `account.py` | the document type that keeps it |
-| `documents.py` | history, inspection, repair, thaw, fork and erasure of one document |
-| `faults.py` | halted shards, diverged documents, failures of authors' code |
-| `runaways.py` | documents that stay parked or are frozen; isolates a parked command |
-| `chaos.py` | lets the node fail on purpose, where that is allowed |
-| `access.py` | authorities, tokens, roles and invitations of a secure cluster |
-| `secrets.py` | replaces the secrets of a secure cluster, shuts out a stolen node |
-| `leader_calls.py` | passes a call on to the leader of a shard |
-| `leader_messages.py` | requests and responses of these calls |
-| `node_calls.py` | passes a call on to the node that it names |
+| `document_time.py` | reports and corrects document time that is ahead of the clocks |
+| `spaces.py` | deploys and rolls back the code of spaces |
+| `balances.py` | reports the usage of spaces, and funds their balances |
+| `diagnostics.py` | collects a node's data for a support bundle |
+| `recent_work.py` | reports a node's recent load and sources of latency |
+| `settings.py` | reads and changes the settings of spaces |
+| `account.py` | the document type that tracks a space's balance |
+| `documents.py` | reads the history of a document, and inspects, repairs, thaws, forks or erases it |
+| `faults.py` | reports halted shards, diverged documents and failures of document code |
+| `runaways.py` | reports parked and frozen documents, and isolates a parked command |
+| `chaos.py` | injects faults into the node, if its settings allow that |
+| `access.py` | manages the authorities, tokens, roles and invitations of a secure cluster |
+| `secrets.py` | rotates the secrets of a secure cluster, and fences a stolen node |
+| `leader_calls.py` | forwards a call to the leader of a shard |
+| `leader_messages.py` | the requests and responses of those calls |
+| `node_calls.py` | forwards a call to a named node |
 """

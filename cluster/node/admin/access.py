@@ -1,7 +1,7 @@
-"""Access to a secure cluster: authorities, tokens, roles, and invitations of nodes.
+"""Access management in a secure cluster: authorities, tokens, roles and node invitations.
 
-The system document decides, and checks once more what the caller may do. Tokens are signed by the node that is asked, and kept
-nowhere.
+The system document commits each change, and checks the caller's permissions again. Tokens are signed by the node that receives
+the request, and are never stored.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ TOKEN_S_MAX: Final = 365 * 86_400
 INVITATION_MS_MIN: Final = 60_000
 INVITATION_MS_MAX: Final = 7 * 86_400_000
 ADDRESSES_MAX: Final = 3
-"""In an answer. A client or a new node needs one that works, and learns the others there."""
+"""The most addresses in a response. A client or a new node needs only one that works, and discovers the others through it."""
 _ROLE_PREFIX: Final = "ROLE_"
 _OF_ISSUER: Final = ("audience", "ca", "spaces", "reason")
 _OF_LOGIN: Final = ("client_id", "reach")
 
 
 async def add_authority(context: AdminContext, request: Row) -> Row:
-    """AdminService.AddAuthority. The keys of an issuer are there before anything is decided, so a wrong one changes nothing."""
+    """AdminService.AddAuthority. An issuer's keys are fetched first, so an invalid issuer changes nothing."""
     security_of(context)
     if request["anonymous"]:
         if request["issuer"]:
             raise InvalidRequest("who comes without a token has no issuer")
         return await decide(context, {"do": "add_anonymous", **{name: request[name] for name in ("name", "spaces", "reason")}})
     if request["issuer"]:
-        from cluster.node.issuer_keys import fetch_keys  # a plain node does without it
+        from cluster.node.issuer_keys import fetch_keys  # not needed in a plain cluster
         from cluster.security.key_sets import read_key_set
 
         url, given = request["issuer"], request["keys"]
@@ -52,7 +52,7 @@ async def add_authority(context: AdminContext, request: Row) -> Row:
                 "for whom are the tokens of this issuer? Without an audience those for any other service count too"
             )
         keys = read_key_set(given) if given else await fetch_keys(url, request["ca"])
-        login = {name: request[name] for name in _OF_LOGIN if request.get(name)}  # older nodes do not know it
+        login = {name: request[name] for name in _OF_LOGIN if request.get(name)}  # older nodes do not know these fields
         if login:
             check_releases(context, "say how pages log in")
         more = {"url": url, "keys": keys, "fetched": not given, **{name: request[name] for name in _OF_ISSUER}, **login}
@@ -80,7 +80,7 @@ async def revoke_role(context: AdminContext, request: Row) -> Row:
 
 
 async def create_token(context: AdminContext, request: Row) -> Row:
-    """AdminService.CreateToken. Raises InvalidName for a text that is no principal, or no space."""
+    """AdminService.CreateToken. Raises InvalidName for an invalid principal or space."""
     security = security_of(context)
     who = Principal.parse(request["principal"])
     if who.authority in RESERVED_AUTHORITIES:
@@ -107,8 +107,10 @@ async def create_token(context: AdminContext, request: Row) -> Row:
 
 
 async def revoke_tokens(context: AdminContext, request: Row) -> Row:
-    """AdminService.RevokeTokens. A token that is made right after a revocation is dated a second behind it, so that it counts.
-    Another revocation in the same second does not reach that token, and is repeated.
+    """AdminService.RevokeTokens.
+
+    A token created right after a revocation is dated one second later, so that it is valid. A second revocation within the same
+    second would miss that token, so it is repeated after a delay.
     """
     security_of(context)
     order = {"do": "revoke_tokens", "principal": request["principal"], "reason": request["reason"]}
@@ -124,7 +126,7 @@ async def revoke_tokens(context: AdminContext, request: Row) -> Row:
 
 async def create_invitation(context: AdminContext, request: Row) -> Row:
     """AdminService.CreateInvitation."""
-    from cluster.security.invitation import Invitation  # a plain node does without it
+    from cluster.security.invitation import Invitation  # not needed in a plain cluster
 
     security = security_of(context)
     if not INVITATION_MS_MIN <= request["duration_ms"] <= INVITATION_MS_MAX:
@@ -137,8 +139,10 @@ async def create_invitation(context: AdminContext, request: Row) -> Row:
 
 
 def _room(context: AdminContext) -> Row:
-    """What an invitation needs if others that have ended leave no room for it. The system document goes by the clocks, and does
-    not see that they have. Raises InvalidRequest.
+    """Return the extra fields that let the system document evict expired invitations when its list is full.
+
+    The system document uses wall-clock time, so it misses invitations that have expired only in cluster time. Raises
+    InvalidRequest.
     """
     now_ms = _cluster_ms(context)
     kept = [each.expires_ms for each in known_access(context).invitations if each.expires_ms > _by_the_clocks(context, now_ms)]
@@ -149,7 +153,7 @@ def _room(context: AdminContext) -> Row:
 
 
 async def list_access(context: AdminContext, request: Row) -> Row:
-    """AdminService.ListAccess, as far as this node knows."""
+    """AdminService.ListAccess, served from this node's metadata."""
     security_of(context)
     access = known_access(context)
     logins = {each.authority: each for each in context.core.metadata.current.logins}
@@ -185,9 +189,7 @@ def _shown(authority: Authority, login: Login | None) -> Row:
 
 
 async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row:
-    """AdminService.GetBundle. The request does not name a space, so it is found here whether a caller who only owns some may
-    see this code.
-    """
+    """AdminService.GetBundle. The request names no space, so this checks that an owner's spaces include the code."""
     access, who = known_access(context), Principal.parse(principal)
     if access.secure and not access.allows(who, Role.OPERATOR):
         owned = [space for space in context.core.metadata.current.spaces if access.allows(who, Role.OWNER, space.name)]
@@ -197,13 +199,13 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
 
 
 def _alive(context: AdminContext) -> list[NodeStatus]:
-    """Some nodes that answer, this one first."""
+    """Return a few live nodes, starting with this one."""
     alive = [node for node in context.nodes() if node.state is State.ALIVE]
     return sorted(alive, key=lambda node: node.node != context.core.node)[:ADDRESSES_MAX]
 
 
 def _cluster_ms(context: AdminContext) -> int:
-    """The time by which invitations expire."""
+    """Return the cluster time, against which invitations expire."""
     return context.core.cluster_time.read(context.core.now_ms)
 
 
@@ -212,7 +214,7 @@ def known_access(context: AdminContext) -> Access:
 
 
 def security_of(context: AdminContext) -> Security:
-    """Raises InvalidRequest in a plain cluster."""
+    """Return the node's security state. Raises InvalidRequest in a plain cluster."""
     if context.security is None:
         raise InvalidRequest(
             "this cluster is plain: nobody proves who they are, so there is nothing to manage. A secure one is made from the "
@@ -222,14 +224,14 @@ def security_of(context: AdminContext) -> Security:
 
 
 def check_releases(context: AdminContext, what: str) -> None:
-    """Raises InvalidRequest while a node of the cluster is too old for this."""
+    """Raise InvalidRequest if a connected node runs a release that cannot do `what`."""
     old = sorted(node for node, version in context.versions().items() if version < LIMITS_PROTOCOL_VERSION)
     if old:
         raise InvalidRequest(f"{', '.join(old)} cannot {what}; upgrade all nodes first")
 
 
 def _granted(request: Row) -> Row:
-    """The fields of a role that is granted or revoked, as the system document takes them. Raises InvalidRequest."""
+    """Convert a grant or revocation to the system document's format. Raises InvalidRequest."""
     role = Role.__members__.get(request["role"].removeprefix(_ROLE_PREFIX))
     if role is None:
         raise InvalidRequest("a role is observer, operator, owner or delegate")
@@ -239,11 +241,12 @@ def _granted(request: Row) -> Row:
         "space": request["space"] or "",
         "reason": request["reason"],
     }
-    return message | {"authority": request["authority"]} if request["authority"] else message  # older nodes do not know it
+    # older nodes do not know this field
+    return message | {"authority": request["authority"]} if request["authority"] else message
 
 
 async def decide(context: AdminContext, request: Row) -> Row:
-    """Have the system document decide, and wait until this node knows it. Raises ClusterError."""
+    """Commit an access change, and wait until this node has applied it. Raises ClusterError."""
     security_of(context)
     answer = await context.system_document.decide("access", request)
     return {"changed": answer["changed"]}

@@ -1,4 +1,4 @@
-"""What spaces use, and what is paid for them."""
+"""Reports the usage of spaces, and funds their balances (prepaid quotas of steps)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ACCOUNT: Final = Path(__file__).with_name("account.py")
 
 
 async def fund_space(context: AdminContext, request: Row) -> Row:
-    """AdminService.FundSpace. When it returns, all connected nodes know of the payment."""
+    """AdminService.FundSpace. Returns once the payment has reached all connected nodes."""
     space, metadata = request["space"], context.core.metadata
     metadata.space(space)
     if space == ACCOUNTS:
@@ -34,7 +34,7 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     await spaces.wait_until_known(context, answer["version"])
     try:
         return {"balance": await _balance(context, space)}
-    except ClusterError as error:  # it says that nothing has changed, and the caller would pay again
+    except ClusterError as error:  # the original error implies that nothing changed, so the caller would pay again
         raise Unavailable(f"it is paid, but the balance cannot be read now: {error.message}", applied=Applied.YES) from error
 
 
@@ -55,7 +55,7 @@ def _most(uses: Uses, limit: int) -> list[Row]:
 
 
 async def _balance(context: AdminContext, space: str) -> Row | None:
-    """None if the space never had one."""
+    """Return a space's balance, or None if it never had one."""
     balance = next((each for each in context.core.metadata.current.balances if each.space == space), None)
     if balance is None:
         return None
@@ -64,7 +64,7 @@ async def _balance(context: AdminContext, space: str) -> Row | None:
     account = msgspec.json.decode(reply.payload, type=dict[str, int])
     return {
         "paid": balance.paid,
-        "left": account["left"] + balance.paid - account["paid"],  # of the newest payment it may not know yet
+        "left": account["left"] + balance.paid - account["paid"],  # the account may not include the latest payment yet
         "daily": balance.daily,
         "limited": balance.limited,
         "payments": [msgspec.to_builtins(each) for each in map(msgspec.structs.asdict, balance.payments)],

@@ -1,6 +1,6 @@
-"""Lets this node fail for a while, if its operators allow it: for chaos tests of a staging cluster.
+"""Injects temporary faults into this node for chaos tests of a staging cluster, if the setting `chaos` allows it.
 
-The node does it to itself. So a fault ends also if whoever has caused it is gone.
+The node applies and ends each fault itself, so the fault ends even if the caller disappears.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from cluster.transport.delayed_links import NOTHING_PASSES
 
 DURATION_MS_MAX: Final = 30_000
 ANSWER_S: Final = 0.1
-"""The answer leaves before the fault begins."""
+"""The delay before a fault begins, which lets the response be sent first."""
 CUT: Final = "NODE_FAULT_CUT"
 DELAY: Final = "NODE_FAULT_DELAY"
 PAUSE: Final = "NODE_FAULT_PAUSE"
 KILL: Final = "NODE_FAULT_KILL"
 ALLOWED: Final = {"off": (), "network": (CUT, DELAY), "pause": (CUT, DELAY, PAUSE), "kill": (CUT, DELAY, PAUSE, KILL)}
-"""By the setting `chaos`."""
+"""The faults that each value of the setting `chaos` allows."""
 _AWAKE: Final = "import os, sys, time; time.sleep(float(sys.argv[1])); os.execv(sys.argv[2], sys.argv[2:])"
 _log = logging.getLogger(__name__)
 
 
 async def cause_fault(context: AdminContext, request: Row, principal: str) -> Row:
-    """AdminService.CauseFault. Raises InvalidRequest for one that is not allowed, lasts too long, or hits nobody."""
+    """AdminService.CauseFault. Raises InvalidRequest if the fault is not allowed, is too long, or has no valid target."""
     fault, duration_ms, peers = request["fault"], request["duration_ms"], request["peers"]
     what = fault.removeprefix("NODE_FAULT_").lower()
     if fault not in ALLOWED[context.chaos]:
@@ -52,12 +52,12 @@ async def cause_fault(context: AdminContext, request: Row, principal: str) -> Ro
         )
         delay_s = request["delay_ms"] / 1000 if fault == DELAY else NOTHING_PASSES
         hold = partial(context.delayed_links.hold, peers, delay_s)
-        # It stands still in the event loop, so that everything does.
+        # A pause sleeps in the event loop, so that it blocks the whole node.
         act = {KILL: _crash, PAUSE: time.sleep}.get(fault, hold)
         asyncio.get_running_loop().call_later(ANSWER_S, act, duration_ms / 1000)
     return {}
 
 
 def _crash(away_s: float) -> None:
-    """End this process as a crash does: nothing is flushed or closed. It becomes one that waits, and then this node again."""
+    """Simulate a crash, without flushing or closing anything: exec a process that sleeps and then restarts the node."""
     os.execv(sys.executable, [sys.executable, "-c", _AWAKE, str(away_s), sys.executable, *sys.orig_argv[1:]])

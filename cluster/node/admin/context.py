@@ -1,4 +1,4 @@
-"""What the methods of AdminService use of their node, and look-ups that several of them share."""
+"""The dependencies of the AdminService handlers on their node, and lookups that several handlers share."""
 
 from __future__ import annotations
 
@@ -37,39 +37,41 @@ if TYPE_CHECKING:
 
 LIST_LIMIT_MAX = 1000
 PIECE: Final = 1_000
-"""Shards that are looked at in one step of the event loop."""
+"""The number of shards to process before yielding to the event loop."""
 POLL_MS = 10
 WAIT_MS_MAX = 30_000
-"""A replica that goes on alone needs an election timeout, and time to apply what its log holds."""
+"""Long enough for a recovered replica to wait out an election timeout and apply its log."""
 
 Row = dict[str, Any]
-"""A message of admin.proto as the gateway has it: fields by name, enums as names, None for what is not set."""
+"""An admin.proto message in the gateway's representation: fields by name, enums as names, and None for unset fields."""
 
 Item = TypeVar("Item")
 ReadArchive = Callable[[Callable[[Objects], Any]], Awaitable[Any]]
 
 
 class OwnSecrets(SharedSecrets, Protocol):
-    """The secrets of a node that can replace them."""
+    """A node's copy of the cluster secrets, with the ability to rotate them."""
 
     @property
     def clients_until_s(self) -> int:
-        """Until when clients go on that know only the secrets before these, Unix seconds; 0 if those were stolen."""
+        """The time, in Unix seconds, until which client credentials from the previous secrets work; 0 if those were stolen."""
         ...
 
     def make_next(self, after: SecretsInForce, now_s: int, *, stolen: bool) -> SecretsInForce:
-        """Make secrets that count from the moment when the cluster has decided so. after: those that count now. stolen: see
-        `Secrets.successor`.
+        """Generate new secrets, which take effect once the rotation is committed.
+
+        after: the secrets currently in force.
+        stolen: see `Secrets.successor`.
         """
 
 
 @dataclass(slots=True)
 class Security:
-    """What a node of a secure cluster needs to let users and nodes in. It changes when the secrets are replaced.
+    """The state that a node of a secure cluster needs to issue tokens and invitations. It changes when secrets are rotated.
 
-    authority_fingerprint: SHA-256 of the certificate of the cluster's authority. client_authority: the certificate (PEM) by
-    which clients check the gateways; empty if those have certificates of a public authority. secrets: None in tests that
-    replace none.
+    authority_fingerprint: the SHA-256 hash of the cluster's CA certificate.
+    client_authority: the CA certificate (PEM) with which clients verify gateways; empty if gateways use a public CA.
+    secrets: None in tests that do not rotate secrets.
     """
 
     signer: TokenSigner
@@ -83,8 +85,9 @@ async def no_metrics() -> Mapping[str, float]:
 
 
 class EpochsRead:
-    """The epochs in the history of the document that somebody reads. Each page has them all, and a document that was often
-    deleted and created again has thousands.
+    """A cache of the epochs in the most recently read document history.
+
+    Every page of a history lists all epochs, and a document that was often deleted and recreated can have thousands.
     """
 
     def __init__(self) -> None:
@@ -92,7 +95,7 @@ class EpochsRead:
         self._of: tuple[object, ...] = ()
 
     def read(self, store: HistoryStore, document: DocumentId, *state: object) -> list[int]:
-        """See HistoryStore.epochs. state: while it is the same, the history has no others."""
+        """Return `HistoryStore.epochs`, cached. state: a cache key that changes whenever the set of epochs does."""
         if self._of != (document, *state):
             self._epochs, self._of = store.epochs(document), (document, *state)
         return self._epochs
@@ -100,20 +103,31 @@ class EpochsRead:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdminContext:
-    """One node, as the methods of AdminService use it.
+    """The dependencies of the AdminService handlers on their node.
 
-    code: runs what may have to compile code first. nodes: the status of every known node. explain_node: why gossip holds its
-    opinion of a node. ask: sends an operation to the leader of its document. ask_node: sends one to a node. leaders: calls the
-    leader of a shard. handler_failures: recent ones on this node, oldest first. peer_refusals: peers without a connection
-    because one side refuses the other, and why.
-    versions: the protocol version of each connected peer. figures: see `cluster.node.node_metrics`. times: how long clients
-    wait.
-    packets: what went to other nodes. streams: those that each principal has open here, of streams_max.
-    expiries: what expires, with the time in Unix seconds. settings: those of this node, as text without secrets.
-    security: None in a plain cluster. chaos: which faults operators may cause here, see the setting. delayed_links: what this
-    node sends to its peers, to hold it back. archive_days: see the setting; None without an archive. read_archive: calls a
-    function with the archive, in a thread; None without one. histories: for those who read one page by page. freezing: held
-    while the list of frozen shards is replaced. monotonic_ms, wall_ms: the clocks of the node.
+    code: runs work that may have to compile code first.
+    nodes: returns the status of every known node.
+    explain_node: returns the evidence for gossip's view of a node.
+    ask: sends an operation to the leader of its document's shard.
+    ask_node: sends an operation to a node.
+    leaders: calls the leader of a shard.
+    handler_failures: the recent failures on this node, oldest first.
+    peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
+    versions: returns the protocol version of each connected peer.
+    node_metrics: see `cluster.node.node_metrics`.
+    times: the latency of client calls.
+    packets: the TCP packet counts for each peer.
+    streams, streams_max: each principal's open streams on this node, and their limit.
+    expiries: returns the expiry time of each credential, in Unix seconds.
+    settings: this node's settings as strings, without secrets.
+    security: None in a plain cluster.
+    chaos: the setting that determines which faults operators may inject.
+    delayed_links: delays this node's outgoing peer traffic for fault injection.
+    archive_days: the retention setting, or None without an archive.
+    read_archive: calls a function with the archive in a thread; None without an archive.
+    monotonic_ms, wall_ms: the node's clocks.
+    histories: a cache for paginated reads of histories.
+    freezing: held while the list of frozen shards is updated.
     """
 
     cluster_id: str
@@ -152,12 +166,12 @@ class AdminContext:
         return self.loop.core
 
     def gateway_address(self, node: str) -> str:
-        """Where clients reach a node; empty when that is not known."""
+        """Return a node's client address, or an empty string if it is unknown."""
         return next((status.client_address for status in self.nodes() if status.node == node), "")
 
 
 def find_shard(known: ShardMap, number: int) -> Shard:
-    """The shard of that number. Raises UnknownShard."""
+    """Return the shard with this number. Raises UnknownShard."""
     shard = known.get(ShardId(number))
     if shard is None:
         highest = max(each.shard for each in known.shards)
@@ -166,7 +180,7 @@ def find_shard(known: ShardMap, number: int) -> Shard:
 
 
 def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
-    """This node's replica of a shard that it leads. Raises NotLeader."""
+    """Return this node's replica of a shard that it leads. Raises NotLeader."""
     replica = core.replicas.get(shard)
     if replica is None or not replica.serves:
         leader = core.routes.leader(shard) or ""
@@ -175,13 +189,13 @@ def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
 
 
 def no_replica(core: NodeCore, shard: ShardId) -> NoReplica:
-    """The error for a question that only a node with a replica of the shard can answer."""
+    """Return the error for a request that requires a local replica of the shard."""
     holders = ",".join(place.node for place in core.router.map.shard(shard).replicas)
     return NoReplica(f"node {core.node} has no replica of shard {shard}; {holders} have", holders=holders)
 
 
 def named_document(request: Row) -> DocumentId:
-    """The document that a request is about. Raises InvalidRequest."""
+    """Return the document that a request names. Raises InvalidRequest."""
     document = request["document"]
     if document is None:
         raise InvalidRequest("a document must be named")
@@ -189,7 +203,7 @@ def named_document(request: Row) -> DocumentId:
 
 
 def list_limit(request: Row) -> int:
-    """How many rows a request asks for. Raises InvalidRequest."""
+    """Return a request's row limit, which defaults to 100. Raises InvalidRequest."""
     limit = request["limit"] or 100
     if not 1 <= limit <= LIST_LIMIT_MAX:
         raise InvalidRequest(f"limit must be 1 to {LIST_LIMIT_MAX}, not {limit}")
@@ -197,7 +211,7 @@ def list_limit(request: Row) -> int:
 
 
 async def wait_until(holds: Callable[[], bool]) -> None:
-    """Raises Unavailable after WAIT_MS_MAX; what was begun goes on all the same."""
+    """Poll until a condition holds. Raises Unavailable after WAIT_MS_MAX, without cancelling the underlying operation."""
     for _ in range(int(WAIT_MS_MAX / POLL_MS)):
         if holds():
             return
@@ -206,9 +220,9 @@ async def wait_until(holds: Callable[[], bool]) -> None:
 
 
 async def make_durable(context: AdminContext) -> None:
-    """Have everything on disk that the pump has changed until now. Raises Unavailable.
+    """Persist all changes that the node core has made so far. Raises Unavailable.
 
-    A turn of the loop writes it, because a turn waits while the storage engine stalls.
+    The write is left to a turn of the loop, because turns handle write stalls of the storage engine.
     """
     turns = context.loop.turns
     context.loop.wake()
@@ -217,7 +231,7 @@ async def make_durable(context: AdminContext) -> None:
 
 
 async def in_pieces(items: Iterable[Item]) -> AsyncIterator[Item]:
-    """The same items, with time for others in between: a cluster can have thousands of shards."""
+    """Iterate over items, periodically yielding to the event loop, because a cluster can have thousands of shards."""
     for place, item in enumerate(items, 1):
         yield item
         if place % PIECE == 0:
@@ -225,6 +239,6 @@ async def in_pieces(items: Iterable[Item]) -> AsyncIterator[Item]:
 
 
 def to_row(response: msgspec.Struct) -> Row:
-    """The response of a leader in the form that the gateway takes."""
+    """Convert a leader's response to the gateway's representation."""
     row: Row = msgspec.to_builtins(response)
     return row

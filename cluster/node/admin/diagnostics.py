@@ -1,7 +1,7 @@
-"""What a node gives for a support bundle: AdminService.GetDiagnostics.
+"""Collects a node's data for a support bundle (AdminService.GetDiagnostics).
 
-Invariant: no secrets, and no contents of documents. Of a failure of an author's code there are the type of the error and the
-places in the code, because its text may quote a document.
+Invariant: the result contains no secrets and no document contents. A handler failure is reduced to its exception type and
+source locations, because its message may quote a document.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from cluster.shard.apply.applier import HandlerFailure
 
 PLACE: Final = re.compile(r'^  (?:File ")?([^ "\n][^",\n]*)"?, line (\d+)', re.MULTILINE)
 ERROR: Final = re.compile(r"^([A-Za-z_][\w.]*)(?=[:,]|$)", re.MULTILINE)
-"""The type of the error, which comes after its places. What follows it may quote a document."""
+"""Matches the exception type, which follows the stack frames in a traceback. The text after it may quote a document."""
 
 
 async def get_diagnostics(context: AdminContext, request: Row) -> Row:

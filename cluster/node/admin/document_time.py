@@ -1,4 +1,4 @@
-"""How far the time of documents is ahead of the clocks, and how fast it passes until they have caught up."""
+"""Reports how far document time is ahead of the clocks, and sets its speed while the clocks catch up."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ async def set_document_speed(context: AdminContext, request: Row) -> Row:
 
 
 async def documents_ahead(core: NodeCore) -> tuple[int, int]:
-    """How far the time of documents that this node leads is ahead of the median of all clocks, and how long that will last."""
+    """Return how far document time in the shards that this node leads is ahead of the median clock, and for how much longer."""
     ahead_ms = right_in_ms = 0.0
     async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads:

@@ -1,6 +1,6 @@
-"""What operators do with one document: read its history, inspect this node's copy, repair, thaw, fork and erase it.
+"""Admin operations on one document: reading its history, and inspecting, repairing, thawing, forking or erasing it.
 
-A change becomes a command of the document, sent by this node in the operator's name.
+Each change is a command to the document, which this node sends on the operator's behalf.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ from cluster.storage.history import HistoryStore, StoredCommands
 from cluster.storage.keys import EPOCH_MAX
 
 DISKS_CLEAR_DAYS: Final = 33
-"""Logs are cut after two days at the latest (`cluster.core.replicas.log_retention`). Within 30 more RocksDB rewrites the
-files that
-still have deleted values, and it looks once a day (`Node._flush_daily`)."""
+"""The time until erased data is gone from disk. Logs are truncated within two days (`cluster.core.replicas.log_retention`),
+RocksDB rewrites files with deleted values within 30 more, and it checks for them once a day (`Node._flush_daily`).
+"""
 _CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJECTED")
 
 
@@ -65,7 +65,7 @@ def _replica_of(context: AdminContext, document: DocumentId) -> ShardReplica:
 
 
 async def read_history(context: AdminContext, request: Row) -> Row:
-    """AdminService.ReadHistory: commands of a document as this node keeps them."""
+    """AdminService.ReadHistory: return a document's commands as stored on this node."""
     document = named_document(request)
     if request["epoch"] > EPOCH_MAX or request["from_index"] > INTEGER_MAX:
         raise InvalidRequest(f"an epoch is at most {EPOCH_MAX}, and an index {INTEGER_MAX}")
@@ -77,7 +77,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
         store = await _packed_history(context, live)
     bounds, limit = store.bounds(document), list_limit(request)
     begins = None if bounds is None else bounds[0]
-    if bounds is None or packed or replica.incomplete:  # then the epochs between the bounds may change
+    if bounds is None or packed or replica.incomplete:  # the bounds do not determine the epochs, so skip the cache
         epochs = store.epochs(document)
     else:
         epochs = context.histories.read(store, document, replica.id, begins, bounds[1][0])
@@ -120,7 +120,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
 
 
 def _needs_pack(store: HistoryStore, live: LiveDocument, request: Row) -> bool:
-    """Whether only the archive has the last row of a shelved document's history, or the record with which that begins."""
+    """Whether only the archive has the last row of a cold document's history, or the checkpoint at which it starts."""
     if live.last_row is None:
         return False
     first, last = store.first(live.id), store.last(live.id)
@@ -128,7 +128,7 @@ def _needs_pack(store: HistoryStore, live: LiveDocument, request: Row) -> bool:
 
 
 async def _packed_history(context: AdminContext, live: LiveDocument) -> HistoryStore:
-    """The history of a shelved document as it will be when somebody uses that again. Raises Unavailable."""
+    """Return a cold document's history as it will be once the document is loaded again. Raises Unavailable."""
     if context.read_archive is None:
         raise Unavailable(f"the last command of {live.id} is in the archive, and this node has none")
     try:
@@ -143,7 +143,7 @@ async def _packed_history(context: AdminContext, live: LiveDocument) -> HistoryS
 async def _read_older(
     context: AdminContext, document: DocumentId, own: StoredCommands, epoch: int, first: int, limit: int
 ) -> tuple[OlderPage, str]:
-    """What the archive has from before a value, and why it cannot be asked."""
+    """Return the archived commands that precede `own`, and an error message if the archive cannot be read."""
     if context.read_archive is None:
         return NOTHING_OLDER, ""
     read = partial(read_older, context.cluster_id, document, own, epoch, first, limit)
@@ -154,7 +154,7 @@ async def _read_older(
 
 
 def _history_rows(epoch: int, first: int, row: HistoryRow, start: int, end: int) -> list[Row]:
-    """The commands of one stored row from one index up to another. first: the index of its first command."""
+    """Return the commands of one stored row with indexes in [start, end). first: the index of the row's first command."""
     skipped = max(start - first, 0)
     return [
         {
@@ -180,7 +180,7 @@ def _with_record(replica: ShardReplica, document: DocumentId) -> tuple[LiveDocum
 
 
 async def inspect_document(context: AdminContext, request: Row) -> Row:
-    """AdminService.InspectDocument: this node's copy, for comparison with those of other nodes."""
+    """AdminService.InspectDocument: describe this node's copy, for comparison with other replicas."""
     document = named_document(request)
     replica = _replica_of(context, document)
     if request["with_record"] and replica.cache.is_shelved(document.space, document.key):
@@ -205,15 +205,15 @@ async def inspect_document(context: AdminContext, request: Row) -> Row:
 
 
 async def _bring_back(context: AdminContext, replica: ShardReplica, document: DocumentId) -> None:
-    """Use a document until the archive has given its record back. Raises Unavailable."""
+    """Read a cold document to load it from the archive, and wait until it is loaded. Raises Unavailable."""
     operation = Operation(1, Kind.READ, document.space, document.key, str(OPERATOR))
-    with suppress(RejectedError):  # the document may refuse to be read, but then it is back
+    with suppress(RejectedError):  # even a rejected read loads the document
         await send_until_answered(context.ask, operation, keyed=False)
     await wait_until(lambda: not replica.cache.is_shelved(document.space, document.key))
 
 
 async def checkpoint(context: AdminContext, request: Row) -> Row:
-    """AdminService.Checkpoint: write the records of changed documents to disk, of one shard or of all."""
+    """AdminService.Checkpoint: write the checkpoints of changed documents to disk, for one shard or all."""
     records = context.loop.run_long(lambda: context.core.save_records(request["shard_id"]))
     await make_durable(context)
     return {"records": records}
@@ -238,8 +238,8 @@ async def repair_document(context: AdminContext, request: Row, principal: str) -
 async def thaw_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ThawDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown.
 
-    Sent without an idempotency key: a key is looked up in the document's session table, and the replicas of a frozen document
-    may have different ones. The epoch in the order makes it run once.
+    The command has no idempotency key, because keys are looked up in the document's session table, which can differ between the
+    replicas of a frozen document. The epoch in the command ensures that it runs only once.
     """
     document = _document_to_change(request)
     order = ThawOrder(request["node_id"], request["reason"], request["epoch"], request["record"])
@@ -254,7 +254,7 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
     order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
     metadata = context.core.metadata
     if deployed_code(order, document.space, metadata) is None:
-        await context.system_document.catch_up()  # it may have been deployed just now, through another node
+        await context.system_document.catch_up()  # the code may have just been deployed through another node
         metadata.space(document.space)
         if deployed_code(order, document.space, metadata) is None:
             raise InvalidRequest(f"the code of {order.source} was never deployed to the space {document.space}")
@@ -275,7 +275,7 @@ async def erase_document(context: AdminContext, request: Row, principal: str) ->
 
 
 def _document_to_change(request: Row) -> DocumentId:
-    """Raises InvalidName for the system document: only the cluster's own code changes it."""
+    """Return the document that a request changes. Raises InvalidName for the system document, which only Moot may change."""
     document = named_document(request)
     check_space(document.space)
     check_key(document.key)

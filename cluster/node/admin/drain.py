@@ -1,10 +1,10 @@
-"""Draining and decommissioning nodes: changes a node's standing, and removes a decommissioned node when it is empty.
+"""Drains and decommissions nodes by changing their membership state (`Standing`), and removes them once they are empty.
 
-A change of standing moves nothing by itself: the node transfers its leaderships (`cluster.node.leader_transfer`), and the
-controller of placement moves its replicas. Any node answers, from its shard map, which is at most about a second old.
+The state change itself moves nothing: the node transfers its leaderships (`cluster.node.leader_transfer`), and the placement
+controller moves its replicas. Any node can serve these calls from its shard map, which is at most about a second stale.
 
-Invariant: a node is removed only if it is being decommissioned and no shard in the map has a replica on it. The system document
-checks both again. Nor is it removed while others fetch code, because it may have the last copy.
+Invariant: a node is removed only if it is being decommissioned and the shard map has no replica on it. The system document
+checks both again. It is also kept while other nodes are fetching code, because it may have the last copy.
 """
 
 from __future__ import annotations
@@ -25,23 +25,24 @@ from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import RegisteredNode, Standing
 
 EMPTY_CHECKS_MIN = 3
-"""A node is removed after this many checks in a row found it empty: a new replica may not be in the map yet."""
+"""The number of consecutive checks that must find a node empty, because a new replica may not be in the shard map yet."""
 CHECK_EVERY_S = 1.0
 _log = logging.getLogger(__name__)
 _STANDINGS = {f"NODE_STANDING_{each.name}": each for each in Standing}
 
 
 async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_document: SystemDocumentClient, request: Row) -> Row:
-    """AdminService.ChangeStanding: set a node's standing if nothing blocks that, and tell what is left on it. Raises
-    ClusterError.
+    """AdminService.ChangeStanding: change a node's membership state unless that is blocked, and report its remaining shards.
+
+    Raises ClusterError.
     """
     name = request["node_id"]
     standing = _STANDINGS.get(request["standing"])
     metadata = core.metadata.current
     node = system_document.registered_node(name)
     decommissioned = not node.belongs and standing is Standing.DECOMMISSIONING
-    leaving = node.standing is Standing.DECOMMISSIONING and standing is Standing.DRAINING  # that takes its leaderships too
-    if standing is None or leaving or decommissioned:  # a repeated call after the end of a decommission succeeds
+    leaving = node.standing is Standing.DECOMMISSIONING and standing is Standing.DRAINING  # implies draining
+    if standing is None or leaving or decommissioned:  # repeating a completed decommission succeeds
         return _standing_row(core, node, [], changed=False)
     if not node.belongs:
         raise NodeRemoved(f"node {name} was removed from the cluster for good", node=name)
@@ -83,7 +84,7 @@ def _standing_row(core: NodeCore, node: RegisteredNode, blockers: list[Blocker],
 
 
 async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClient) -> None:
-    """Remove decommissioned nodes when they are empty. Runs on every node for ever, and acts where the system shard is led."""
+    """Remove decommissioned nodes once they are empty. Runs on every node, but acts only on the system shard's leader."""
     checks: dict[NodeId, int] = {}
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
@@ -102,8 +103,9 @@ async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClie
 
 
 def _empty_nodes(core: NodeCore) -> list[NodeId]:
-    """Nodes being decommissioned that have no replica, by the shard map and the configurations of shards led here. None of
-    them is empty while its code may be needed.
+    """Return the decommissioning nodes that have no replica in the shard map or in any shard that this node leads.
+
+    Returns none while their copies of code may still be needed.
     """
     leaving = [each.node for each in core.metadata.current.nodes if each.standing is Standing.DECOMMISSIONING]
     if not leaving or core.code_spreads or not _is_map_confirmed(core):
@@ -116,5 +118,5 @@ def _empty_nodes(core: NodeCore) -> list[NodeId]:
 
 
 def _is_map_confirmed(core: NodeCore) -> bool:
-    """Whether every shard has a leader. Only leaders report moves, so a shard without one may have voters on any node."""
+    """Whether every shard has a leader. Only leaders report moves, so a leaderless shard may have voters on any node."""
     return all(core.routes.is_led(shard.shard) for shard in core.router.map.shards)

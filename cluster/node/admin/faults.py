@@ -1,4 +1,4 @@
-"""What went wrong on this node: halted shards, diverged documents, failures of authors' code."""
+"""Reports the faults on this node: halted shards, diverged documents and failures of document code."""
 
 from __future__ import annotations
 
@@ -24,9 +24,11 @@ from cluster.shard.system.program import OPERATOR, REASON_CHARACTERS_MAX, REQUIR
 
 
 async def list_halted(context: AdminContext, request: Row) -> Row:
-    """AdminService.ListHalted: replicas here that do not apply or do not take part, and those whose log was lost. Also replicas
-    elsewhere that do not take entries from their leader here: their own nodes may not know. And documents that stay parked, or
-    are frozen.
+    """AdminService.ListHalted.
+
+    Lists the local replicas that have stopped applying or participating or have lost their log, and the documents that are
+    parked or frozen. It also lists remote followers that are not accepting entries from this node, because their own nodes may
+    not notice.
     """
     core = context.core
     rows = [
@@ -58,7 +60,7 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
 
 
 def _kind_of(core: NodeCore, replica: ShardReplica) -> str:
-    """Why a replica does not apply its log: see `Halted.kind` in admin.proto."""
+    """Classify why a replica is not applying its log; see `Halted.kind` in admin.proto."""
     health = replica.health
     if not health.may_vote:
         return "failed" if health.failed else "log"
@@ -77,7 +79,7 @@ def _document_row(replica: ShardReplica) -> Row | None:
 
 
 def _lagging(context: AdminContext) -> Iterator[Row]:
-    """Replicas of shards that are led here which lack entries and do not take them, although their nodes are alive."""
+    """Yield a row for each lagging follower that is not accepting this node's entries although its node is alive."""
     for each in lagging_replicas(context):
         yield {
             "shard_id": each.shard,
@@ -91,7 +93,7 @@ def _lagging(context: AdminContext) -> Iterator[Row]:
 
 
 def _replacement_of(core: NodeCore, shard: ShardId) -> str:
-    """How far the replacement of a lost replica is."""
+    """Describe the progress of replacing a lost replica."""
     if core.recovery.is_needed(shard):
         return "it was the only voter, so its shard must be recovered"
     if (replica := core.replicas.get(shard)) is None:
@@ -100,9 +102,9 @@ def _replacement_of(core: NodeCore, shard: ShardId) -> str:
 
 
 async def poison_command(context: AdminContext, request: Row) -> Row:
-    """AdminService.PoisonCommand: isolate the command at which a shard has halted, or a document is parked, on this node.
+    """AdminService.PoisonCommand: isolate the command that has halted a shard or parked a document on this node.
 
-    Raises InvalidRequest, CommandApplied, IsolationUnsafe or Unavailable; then nothing is changed.
+    Raises InvalidRequest, CommandApplied, IsolationUnsafe or Unavailable, in which case nothing is changed.
     """
     core = context.core
     shard, index, offset = ShardId(request["shard_id"]), LogIndex(request["raft_index"]), request["offset"]
@@ -119,7 +121,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
         return (replica.next_index, replica.health.suspected_offset) == (index, offset)
 
     def settled() -> bool:
-        """False while the replica asks the others, or tries the entry again."""
+        """Return False while the replica is querying its peers or retrying the entry."""
         if halted():
             return core.halts.remedy(replica, core.now_ms) is not Remedy.ASKING
         return replica.next_index != index or not replica.apply_waits
@@ -156,7 +158,7 @@ def _not_halted(core: NodeCore, shard: ShardId, index: int, offset: int) -> Inva
 async def _check_all_halted(context: AdminContext, replica: ShardReplica, index: LogIndex) -> None:
     """Raise CommandApplied or IsolationUnsafe unless every other replica has halted at this entry or an earlier one.
 
-    Nodes before release 0.4 make no promises, and learn of an isolation only from the system document.
+    Nodes before release 0.4 cannot promise not to apply a command, and learn of an isolation only from the system document.
     """
     for node in sorted(set(members_since(replica, index).values()) - {replica.node}):
         try:
@@ -173,7 +175,7 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
 
 
 async def list_divergences(context: AdminContext, request: Row, principal: str) -> Row:
-    """AdminService.ListDivergences. Observers get only the name of a field: the path in it has keys of what the field holds."""
+    """AdminService.ListDivergences. Observers see only a field's name, because the path below it contains data keys."""
     core, who = context.core, Principal.parse(principal)
     access = core.metadata.current.access
     rows = []
@@ -205,7 +207,7 @@ def _divergence_row(report: Divergence, field: str, node: NodeId) -> Row:
 
 
 async def list_space_errors(context: AdminContext, request: Row) -> Row:
-    """AdminService.ListSpaceErrors: newest first. Clients see only the ids of these errors."""
+    """AdminService.ListSpaceErrors, newest first. Clients receive only the IDs of these errors."""
     limit = list_limit(request)
     wanted = [
         failure

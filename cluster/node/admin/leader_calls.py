@@ -1,8 +1,7 @@
-"""Calls of operators that only a shard's leader can answer: run here if this node leads the shard, else passed on to its
-leader.
+"""Routes admin calls that only a shard's leader can serve: runs them locally on the leader, and forwards them otherwise.
 
-So an operator can ask any node, also when only one node is reachable. A call is passed on once: a node that does not lead
-answers NotLeader. Operators' commands repeat their calls, so a lost answer costs only time.
+An operator can therefore use any node, even if only one is reachable. A call is forwarded at most once; if the target is not
+the leader, it returns NotLeader. The CLI retries its calls, so a lost response only causes a delay.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.transport.peer import FRAME_BYTES_MAX
 
 LEADER_TIMEOUT_MS = 12_000.0
-"""Longer than a leader takes at most: see TRANSFER_WAIT_MS."""
+"""Longer than the slowest call on a leader; see TRANSFER_WAIT_MS."""
 ANSWER_BYTES_MAX = FRAME_BYTES_MAX - 64 * 1024
-"""An answer travels as a whole in one frame, with some bytes around it."""
+"""A response must fit in one frame, together with its envelope."""
 _log = logging.getLogger(__name__)
 
 AskLeader = Callable[[Operation, float, ShardId], Awaitable[Reply]]
@@ -37,7 +36,7 @@ AskLeader = Callable[[Operation, float, ShardId], Awaitable[Reply]]
 
 
 class LeaderCalls:
-    """Both ends of these calls on one node."""
+    """A node's client and server for admin calls that must run on the leader of a shard."""
 
     def __init__(self, loop: AdminLoop, ask: AskLeader) -> None:
         self._loop = loop
@@ -47,7 +46,7 @@ class LeaderCalls:
         loop.on_control = self._on_control
 
     def serve(self, method: LeaderMethod[RequestT, ResponseT], handler: Callable[[RequestT], Awaitable[ResponseT]]) -> None:
-        """Answer `method` with `handler`, which raises NotLeader where this node does not lead."""
+        """Register the handler of a method. The handler must raise NotLeader if this node is not the leader."""
 
         async def handle(body: bytes) -> bytes:
             return msgspec.json.encode(await handler(msgspec.json.decode(body, type=method.request)))
@@ -55,12 +54,13 @@ class LeaderCalls:
         self.serve_bytes(method.name, handle)
 
     def serve_bytes(self, name: str, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
-        """Answer a method whose two ends agree on the format themselves."""
+        """Register the handler of a method that does its own encoding."""
         self._handlers[name] = handler
 
     async def call(self, method: LeaderMethod[RequestT, ResponseT], shard: ShardId, request: RequestT) -> ResponseT:
-        """The leader's response. Raises ClusterError: NotLeader when no leader is known or the node that was asked does not
-        lead, OutcomeUnknown when it did not answer in time.
+        """Call a method on the leader of a shard.
+
+        Raises ClusterError: NotLeader if no leader is known or the target is not the leader, and OutcomeUnknown on timeout.
         """
         body = msgspec.json.encode(request)
         core = self._loop.core
@@ -96,7 +96,7 @@ class LeaderCalls:
             reply = Reply(operation.id, payload=Unredacted(payload))
         except ClusterError as error:
             reply = Reply(operation.id, failure=failure_of(error))
-        except Exception as error:  # a node of another release may send what this one does not accept
+        except Exception as error:  # a node of another release may send a request that this one cannot handle
             _log.exception(
                 "a call of another node failed: %(channel)s", log_event("peer_call_failed", channel=operation.channel)
             )

@@ -1,8 +1,8 @@
-"""Requests and responses of the calls that one node passes on to the leader of a shard.
+"""The requests and responses of the admin calls that a node forwards to the leader of a shard.
 
-They travel as JSON. Names of messages and fields are those of admin.proto; those that begin with `Find` exist between nodes
-only. Nodes of neighbouring releases work together: unknown fields are ignored and missing ones take their defaults, so a field
-may be added with a default, and is never renamed or removed. A field that is UNSET is not sent.
+They are encoded as JSON. Message and field names match admin.proto, except that the `Find` messages exist only between nodes.
+Adjacent releases interoperate because unknown fields are ignored and missing ones take their defaults. A field can therefore be
+added with a default, but never renamed or removed. UNSET fields are not sent.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ ResponseT = TypeVar("ResponseT", bound=Struct)
 
 @dataclass(frozen=True, slots=True)
 class LeaderMethod(Generic[RequestT, ResponseT]):
-    """A method that only a shard's leader can answer, with the types of both ends."""
+    """A method that only a shard's leader can serve, with its request and response types."""
 
     name: str
     request: type[RequestT]
@@ -33,7 +33,7 @@ class MoveReplicaRequest(Struct, frozen=True):
 
 
 class MoveReplicaResponse(Struct, frozen=True):
-    """stage: a name of the enum MoveStage."""
+    """The progress of a replica move. stage: the name of a `MoveStage` value."""
 
     stage: str = "MOVE_STAGE_UNSPECIFIED"
     done: bool = False
@@ -46,7 +46,7 @@ class MoveReplicaResponse(Struct, frozen=True):
 
 
 class TransferLeaderRequest(Struct, frozen=True):
-    """to_node: empty for the voter that is best prepared."""
+    """A request to transfer a shard's leadership. to_node: the new leader, or empty for the most up-to-date voter."""
 
     shard_id: int = 0
     to_node: str = ""
@@ -61,7 +61,10 @@ class TransferLeaderResponse(Struct, frozen=True):
 
 
 class FindPendingRequest(Struct, frozen=True, omit_defaults=True):
-    """Asks which of `handlers` an alarm or an ask of a document in `space` names. end: of the shard, in the map of who asks."""
+    """A query for which of `handlers` are the target of a pending alarm or ask in any document of `space`.
+
+    end: the end of the shard's hash range in the caller's shard map.
+    """
 
     shard_id: int = 0
     space: str = ""
@@ -74,8 +77,10 @@ class FindPendingResponse(Struct, frozen=True):
 
 
 class FindHeldRequest(Struct, frozen=True):
-    """Asks in which of `fields` a document in `space` holds a value. keys, prefix, percent: the plan of the deployment.
-    end: of the shard, in the map of who asks.
+    """A query for which of `fields` hold a value in any document of `space`.
+
+    keys, prefix, percent: the deployment's rollout plan.
+    end: the end of the shard's hash range in the caller's shard map.
     """
 
     shard_id: int = 0
@@ -92,13 +97,13 @@ class FindHeldResponse(Struct, frozen=True):
 
 
 class FindMiddleRequest(Struct, frozen=True):
-    """Asks for the key hash that divides the documents of a shard into halves of equal size."""
+    """A query for the key hash that divides a shard's documents into two halves of equal size."""
 
     shard_id: int = 0
 
 
 class ShardContent(Struct, frozen=True):
-    """What the leader found in the part of the shard that it read. complete: whether that is all of it."""
+    """The size of the part of a shard that its leader sampled. complete: whether the sample covers the whole shard."""
 
     documents: int = 0
     bytes: int = 0
@@ -112,7 +117,7 @@ class FindMiddleResponse(Struct, frozen=True):
 
 
 class SetMaintenanceRequest(Struct, frozen=True):
-    """duration_ms: 0 ends the maintenance."""
+    """A request to start or end a node's maintenance. A `duration_ms` of 0 ends it."""
 
     node_id: str = ""
     duration_ms: int = 0
@@ -125,7 +130,7 @@ class Maintenance(Struct, frozen=True):
 
 
 class Blocker(Struct, frozen=True):
-    """lack: a name of the enum ShardLack."""
+    """A shard that prevents a node from entering maintenance. lack: the name of a `ShardLack` value."""
 
     shard_id: int = 0
     lack: str = "SHARD_LACK_UNSPECIFIED"
@@ -139,7 +144,7 @@ class SetMaintenanceResponse(Struct, frozen=True):
 
 
 class ExplainPlacementRequest(Struct, frozen=True):
-    """shard_id: None for all shards."""
+    """A request to explain the placement of one shard, or of all shards if `shard_id` is None."""
 
     shard_id: int | None = None
 
@@ -160,7 +165,7 @@ class NodePlacement(Struct, frozen=True):
 
 
 class ExplainPlacementResponse(Struct, frozen=True):
-    """Fields behind `frozen_shards` are UNSET until the controller has made a plan."""
+    """The state of the placement controller. The fields after `frozen_shards` are UNSET until it has computed a plan."""
 
     node_id: str = ""
     term: int = 0

@@ -1,10 +1,9 @@
-"""Maintenance of one node: for a limited time it leads nothing, and its replicas are not rebuilt elsewhere.
+"""Maintenance mode: for a limited time, a node leads no shards and its replicas are not rebuilt elsewhere.
 
-The leader of shard 0 answers, because leaders of shards report to it which replicas have caught up. The lock is in the system
-document: one node at a time is under maintenance.
+The leader of shard 0 serves these calls, because shard leaders report to it which replicas have caught up. A lock in the system
+document ensures that only one node is in maintenance at a time.
 
-Invariant: maintenance begins only if every shard that has a majority keeps one without the node, of voters that answer and have
-caught up.
+Invariant: maintenance begins only if every shard that has a quorum keeps a quorum of live, caught-up voters without the node.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from cluster.placement.tolerance import Tolerance
 from cluster.placement.view import ShardReport
 
 DURATION_MS_MAX: Final = 86_400_000
-"""A day. The replicas of a node that is away for longer have to be rebuilt: drain or decommission it."""
+"""One day. A node that will be offline for longer must be drained or decommissioned, so that its replicas are rebuilt."""
 RETRY_AFTER_MS: Final = 1_000
 
 
@@ -40,7 +39,7 @@ async def set_maintenance(context: AdminContext, request: Row) -> Row:
 
 
 async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenanceRequest) -> SetMaintenanceResponse:
-    """At the leader of shard 0. Raises ClusterError."""
+    """Serve SetMaintenance on the leader of shard 0. Raises ClusterError."""
     core = context.core
     serving_replica(core, SYSTEM_SHARD)
     node = context.system_document.registered_node(request.node_id)
@@ -62,8 +61,9 @@ async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenan
 
 
 def _blockers(context: AdminContext, node: NodeId) -> tuple[Blocker, ...]:
-    """Shards that would lose their majority without the node. Raises Unavailable while that is not known, or a needed voter is
-    catching up.
+    """Return the shards that would lose their quorum without the node.
+
+    Raises Unavailable while that is unknown, or while a required voter is catching up.
     """
     core = context.core
     alive = {each.node for each in context.nodes() if each.state is State.ALIVE}
@@ -75,7 +75,7 @@ def _blockers(context: AdminContext, node: NodeId) -> tuple[Blocker, ...]:
 
 
 def _reports(core: NodeCore) -> list[ShardReport]:
-    """What the leaders of all shards reported. Raises Unavailable while one is missing."""
+    """Return the latest report from each shard's leader. Raises Unavailable if any is missing."""
     view = core.placement.controller.view
     reports = [] if view is None else [report for report in view.shards.values() if report is not None]
     if view is None or len(reports) < len(view.shards):

@@ -1,7 +1,7 @@
-"""Moving replicas and leaders by hand. The shard's leader does it; other nodes pass the call on to it.
+"""Manual replica moves and leadership transfers. Other nodes forward these calls to the shard's leader.
 
-`MoveReplica` takes one step of a move and is called again until the move is done. Each step is computed from the configuration
-alone (`cluster.placement.move`), so a move survives the death of the leader and of the operator's command.
+`MoveReplica` performs one step of a move, and is called repeatedly until the move is done. Each step is computed from the Raft
+configuration alone (`cluster.placement.move`), so a move survives a failure of the leader or of the CLI.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from cluster.shardmap.nodes import Standing, not_to_lead
 
 TRANSFER_POLL_MS = 5
 TRANSFER_WAIT_MS = 10_000.0
-"""After this the answer tells the state of the transfer, finished or not."""
+"""After this time, the call returns the state of the transfer even if it has not finished."""
 COMMIT_POLL_MS = 20
 SLOW_POLL_MS = 100
 
@@ -45,7 +45,7 @@ async def move_replica(context: AdminContext, request: Row) -> Row:
 
 
 async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequest) -> MoveReplicaResponse:
-    """Take the next step of the move. Raises ClusterError."""
+    """Perform the next step of the move. Raises ClusterError."""
     core = context.core
     shard = find_shard(core.router.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
@@ -65,7 +65,7 @@ async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequ
 def _progress(
     context: AdminContext, before: ConfigurationStatus, step: Step, leaving: NodeId, joining: NodeId
 ) -> MoveReplicaResponse:
-    """before: the status from which the step was computed."""
+    """Describe the progress of a move. before: the status from which `step` was computed."""
     stage = _stage(context.core, before, step, leaving, joining)
     now = context.core.changes.status(before.shard) or before
     joined = now.on(joining)
@@ -92,12 +92,12 @@ def _stage(core: NodeCore, status: ConfigurationStatus, step: Step, leaving: Nod
         return Stage.HANDING_OVER
     stage = stage_of(status, leaving, joining)
     if stage is Stage.EXCHANGING and step.action is Action.WAIT and status.committed and not status.outgoing:
-        return Stage.CATCHING_UP  # Raft requires more of the learner than `stage_of` does
+        return Stage.CATCHING_UP  # Raft's catch-up condition is stricter than that of `stage_of`
     return stage
 
 
 def _map_names_voters(core: NodeCore, status: ConfigurationStatus) -> bool:
-    """Whether the shard map has the voters of this configuration. The leader corrects the map from time to time."""
+    """Whether the shard map lists the voters of this configuration. The leader updates the map periodically."""
     nodes = {member.replica: member.node for member in status.members}
     named = [(place.replica, place.node) for place in core.router.map.shard(status.shard).replicas]
     return named == [(voter, nodes[voter]) for voter in status.voters]
@@ -114,7 +114,7 @@ async def transfer_leader(context: AdminContext, request: Row) -> Row:
     try:
         response = await context.leaders.call(TRANSFER_LEADER, shard, msgspec.convert(request, TransferLeaderRequest))
     except (Unavailable, OutcomeUnknown):
-        # A node that learns of the next leader gives up calls to the old one. The new leader is the answer all the same.
+        # A node abandons calls to the old leader when it learns of a new one, so the transfer may have succeeded.
         await _wait_for_transfer(context, shard)
         leader = core.routes.leader(shard) or ""
         if not before or not leader or leader == before:
@@ -124,7 +124,7 @@ async def transfer_leader(context: AdminContext, request: Row) -> Row:
 
 
 async def transfer_leader_as_leader(context: AdminContext, request: TransferLeaderRequest) -> TransferLeaderResponse:
-    """Transfer leadership, and wait for the end of it. Raises ClusterError."""
+    """Transfer leadership, and wait for the transfer to finish. Raises ClusterError."""
     core = context.core
     shard = find_shard(core.router.map, request.shard_id).shard
     status = _status_as_leader(context, shard)
@@ -150,7 +150,7 @@ def _transfer_result(core: NodeCore, shard: ShardId, before: str, successor: str
 
 
 def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeId:
-    """The node that takes over if the operator names none. Raises InvalidMove."""
+    """Choose the new leader if the operator did not name one. Raises InvalidMove."""
     successor = best_successor(context.core, status, _not_to_lead(context))
     if successor is None:
         raise InvalidMove(f"shard {status.shard} has no other voter that answers and should lead; --to NODE names one")
@@ -163,7 +163,7 @@ def _not_to_lead(context: AdminContext) -> frozenset[NodeId]:
 
 
 async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
-    """Until a leader is known and no transfer is in progress, TRANSFER_WAIT_MS at most."""
+    """Wait at most TRANSFER_WAIT_MS until a leader is known and no transfer is in progress."""
     deadline_ms = context.monotonic_ms() + TRANSFER_WAIT_MS
     while context.monotonic_ms() < deadline_ms:
         await asyncio.sleep(TRANSFER_POLL_MS / 1000)
@@ -176,7 +176,7 @@ async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
 
 
 def _status_as_leader(context: AdminContext, shard: ShardId) -> ConfigurationStatus:
-    """Raises NotLeader."""
+    """Return the configuration status of a shard that this node leads. Raises NotLeader."""
     core = context.core
     status = core.changes.status(shard)
     if status is None or not status.leads:
@@ -188,21 +188,21 @@ def _status_as_leader(context: AdminContext, shard: ShardId) -> ConfigurationSta
 
 
 def _check_known(context: AdminContext, status: ConfigurationStatus, node: NodeId) -> None:
-    """Raises UnknownNode for a node that neither belongs to the cluster nor has a replica of the shard."""
+    """Raise UnknownNode if the node is neither a cluster member nor the host of a replica of the shard."""
     names = sorted(each.node for each in context.nodes())
     if node not in names and status.on(node) is None:
         raise UnknownNode(f"there is no node {node!r}; there are {', '.join(names)}")
 
 
 def _check_active(context: AdminContext, node: NodeId) -> None:
-    """Raises InvalidMove for a node that gets no new replicas."""
+    """Raise InvalidMove if the node may not receive new replicas."""
     registered = next((each.registered for each in context.nodes() if each.node == node), None)
     if registered is not None and registered.standing is not Standing.ACTIVE:
         raise InvalidMove(f"{node} is {registered.standing.name.lower()}: it gets no replicas")
 
 
 def _check_alive(context: AdminContext, node: NodeId) -> None:
-    """Raises NodeDown."""
+    """Raise NodeDown if gossip reports that the node is dead or has left."""
     state = _state_of(context, node)
     if state in (State.DEAD, State.LEFT):
         raise NodeDown(f"{node} looks {state.name.lower()} from {context.core.node}")

@@ -1,8 +1,8 @@
-"""Calls of operators that want the answer of one node, and reach only another one.
+"""Forwards admin calls that are addressed to a specific node.
 
-Nodes may stand behind NAT or one load balancer, or a tunnel may lead to a single one. Their peers reach them all the same. So
-a call that names a node is passed on to it, once, and its answer comes back. The node that the operator has reached has checked
-who asks.
+An operator may be able to reach only one node, because of NAT, a load balancer or a tunnel, but nodes can always reach their
+peers. A call that names another node is therefore forwarded to it, at most once. The forwarding node has already authenticated
+the caller.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Answer = Callable[[str, Row, str], Awaitable[Row]]
 
 
 ANSWERS: Final = 3
-"""Raised with each release that adds fields to answers."""
+"""The version of the admin response schema. Incremented by each release that adds response fields."""
 ADDED: Final = {
     "GetStatus": {
         "documents_right_in_ms": 2,
@@ -87,15 +87,15 @@ ADDED: Final = {
         "codes": 3,
     },
 }
-"""Methods with fields of their answers that older releases do not know, and since when there are these. A dot stands before a
-field of a field.
+"""For each method, the response fields that older releases do not know, with the `ANSWERS` version that added each. Dots
+separate nested fields.
 """
 
 
 class NodeCall(Struct, frozen=True):
-    """A method of AdminService with its request, and who asks. It travels as MessagePack, because requests have bytes.
+    """An admin call that is forwarded to another node. It is encoded as MessagePack, because requests can contain bytes.
 
-    answers: the `ANSWERS` of the node that asks. Its gateway fails on fields that it does not know, so it gets none.
+    answers: the caller's `ANSWERS` version. Newer fields are removed from the response, because its gateway would reject them.
     """
 
     method: str
@@ -105,14 +105,17 @@ class NodeCall(Struct, frozen=True):
 
 
 class NodeAnswer(Struct, frozen=True):
-    """An error travels here and not as the failure of the reply, from which the sender would learn who leads shard 0."""
+    """The response to a forwarded admin call.
+
+    Errors are carried here rather than in the reply's failure, from which the sender would infer the leader of shard 0.
+    """
 
     response: Row = {}
     failure: Failure | None = None
 
 
 async def call_node(ask: AskNode, node: NodeId, method: str, request: Row, principal: str) -> Row:
-    """The answer of another node. Raises ClusterError: what it said, Unavailable when there is no connection to it."""
+    """Call a method on another node. Raises that node's ClusterError, or Unavailable if there is no connection to it."""
     body = msgspec.msgpack.encode(NodeCall(method, request, principal, ANSWERS))
     operation = Operation(1, Kind.CONTROL, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), ASK_NODE, body)
     try:
@@ -128,7 +131,7 @@ async def call_node(ask: AskNode, node: NodeId, method: str, request: Row, princ
 
 
 def serve_node_calls(leaders: LeaderCalls, answer: Answer) -> None:
-    """Answer such calls of other nodes. answer: that of this node."""
+    """Serve the calls that other nodes forward to this one. answer: runs a method on this node."""
 
     async def serve(body: bytes) -> bytes:
         call = msgspec.msgpack.decode(body, type=NodeCall)
@@ -146,7 +149,7 @@ def serve_node_calls(leaders: LeaderCalls, answer: Answer) -> None:
 
 
 def _leave_out(answer: Any, path: list[str]) -> None:
-    """Take a field out of an answer. path: the names of the fields that lead there."""
+    """Remove a field from a response. path: the field names that lead to it."""
     name, *inner = path
     for row in answer if isinstance(answer, list | tuple) else [answer]:
         if not isinstance(row, dict):

@@ -14,7 +14,7 @@ Result = TypeVar("Result")
 
 
 class AdminLoop(Protocol):
-    """See `cluster.node.loop.NodeLoop`."""
+    """The subset of `cluster.node.loop.NodeLoop` that the AdminService handlers use."""
 
     core: NodeCore
     turns: int

@@ -1,7 +1,7 @@
-"""Placement of replicas: explains what the controller does, and freezes shards.
+"""Explains the decisions of the placement controller, and freezes the placement of shards.
 
-The controller runs at the leader of shard 0, so other nodes pass `ExplainPlacement` on to it. Frozen shards are written to the
-system document, so they stay frozen when the controller moves to another node.
+The controller runs on the leader of shard 0, so other nodes forward `ExplainPlacement` to it. The system document stores which
+shards are frozen, so they stay frozen when the controller moves to another node.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PLACEMENT_OFF = "replicas are placed by hand: the setting `placement` is off"
 
 
 async def explain_placement(context: AdminContext, request: Row) -> Row:
-    """AdminService.ExplainPlacement. Raises UnknownShard; NotLeader while shard 0 has no leader."""
+    """AdminService.ExplainPlacement. Raises UnknownShard, or NotLeader while shard 0 has no leader."""
     if request["shard_id"] is not None:
         find_shard(context.core.router.map, request["shard_id"])
     typed = msgspec.convert(request, ExplainPlacementRequest)
@@ -35,7 +35,7 @@ async def explain_placement(context: AdminContext, request: Row) -> Row:
 
 
 async def explain_placement_as_leader(context: AdminContext, request: ExplainPlacementRequest) -> ExplainPlacementResponse:
-    """At the leader of shard 0. Raises NotLeader."""
+    """Serve ExplainPlacement on the leader of shard 0. Raises NotLeader."""
     core = context.core
     replica = serving_replica(core, SYSTEM_SHARD)
     controller = core.placement.controller
@@ -57,7 +57,7 @@ async def explain_placement_as_leader(context: AdminContext, request: ExplainPla
 def _with_plan(
     response: ExplainPlacementResponse, plan: Plan, controller: ControllerRunner, only: int | None, now_ms: float
 ) -> ExplainPlacementResponse:
-    """only: the one shard to explain, None for all."""
+    """Add the controller's plan to the response. only: the shard to explain, or None for all."""
     remaining_ms = controller.move_times.remaining_ms(sum(each.queued for each in plan.shards.values()), now_ms)
     shards = [
         _shard_placement(shard, each, controller, now_ms)
@@ -89,8 +89,9 @@ def _shard_placement(shard: ShardId, explained: Explanation, controller: Control
 
 
 async def freeze_placement(context: AdminContext, request: Row) -> Row:
-    """AdminService.FreezePlacement: freeze or thaw one shard, or all. Raises UnknownShard; OutcomeUnknown when it may be
-    done.
+    """AdminService.FreezePlacement: freeze or unfreeze the placement of one shard or of all.
+
+    Raises UnknownShard, or OutcomeUnknown if the change may have been applied.
     """
     core = context.core
     shard, frozen = request["shard_id"], request["frozen"]
@@ -98,7 +99,7 @@ async def freeze_placement(context: AdminContext, request: Row) -> Row:
     async with context.freezing:
         if shard is not None:
             find_shard(core.router.map, shard)
-            await _decide(context, {})  # changes nothing: now this node knows what was frozen at others
+            await _decide(context, {})  # a no-op that catches up on changes made through other nodes
             before = set(core.metadata.current.placement.frozen_shards)
             change = {"frozen_shards": sorted(before | {shard} if frozen else before - {shard})}
         answer = await _decide(context, change)
@@ -107,7 +108,7 @@ async def freeze_placement(context: AdminContext, request: Row) -> Row:
 
 
 async def _decide(context: AdminContext, change: Row) -> Row:
-    """Change settings of placement, and wait until this node knows them."""
+    """Change the placement settings, and wait until this node has applied the change."""
     answer = await context.system_document.send("placement", change)
     await context.system_document.wait_for_version(answer["version"])
     return answer

@@ -1,6 +1,6 @@
-"""What took a node's time in the last seconds, how long its clients waited, and for what: a part of AdminService.GetStatus.
+"""Reports a node's recent load, its call latency and the likely causes, as part of AdminService.GetStatus.
 
-Invariant: names of documents, handlers and users are for operators. Whoever else may call GetStatus is told what metrics tell.
+Invariant: only operators see the names of documents, handlers and users. Other callers see no more than the metrics reveal.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ HANDLERS_SHOWN_MAX: Final = 10
 SLOWEST: Final = 0.99
 MEDIAN: Final = 0.5
 HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
-"""By then the connections to a machine that takes nothing have ended."""
+"""By this time, connections to an unresponsive machine have timed out, so a peer that is still connected has a hung process."""
 
 
 def recent_work(context: AdminContext, caller: str) -> Row:
-    """The field `recent_work` of GetStatus."""
+    """Return the `recent_work` field of GetStatus."""
     found = context.core.work.summary()
     now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
@@ -64,7 +64,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
 
 
 def workers_at_work(core: NodeCore, wall_ms: float) -> dict[QueueName, Progress]:
-    """How workers keep up, at all shards that are led here."""
+    """Return the progress of each worker queue, summed over the shards that this node leads."""
     found: dict[QueueName, Progress] = {}
     for replica in core.replicas.values():
         for name, progress in replica.request_tracker.workers(wall_ms).items():
@@ -81,7 +81,7 @@ def _workers(core: NodeCore, wall_ms: float) -> list[Row]:
 
 
 def _clients(context: AdminContext) -> list[Row]:
-    """Those with most streams, and those with most watches."""
+    """Return the principals with the most streams and the most watches."""
     streams, watches = Counter(context.streams()), context.core.streams.watches_held()
     most = dict([*streams.most_common(SHOWN_MAX), *watches.most_common(SHOWN_MAX)])
     return [{"principal": principal, "streams": streams[principal], "watches": watches[principal]} for principal in most]
@@ -93,7 +93,7 @@ def _hanging(context: AdminContext, now_ms: float) -> list[str]:
 
 
 def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Iterator[Row]:
-    """By the time of their commands, so that a node which runs its log again tells nothing of old ones."""
+    """Yield the recent handler failures per space. Recency is based on command time, so log replay reports no old ones."""
     recent = [each for each in context.handler_failures if wall_ms - each.time_ms < SLICES * SLICE_S * 1000]
     last = {each.document.space: each for each in recent}
     for name, count in Counter([each.document.space for each in recent]).most_common(SHOWN_MAX):
@@ -116,12 +116,12 @@ def _handlers(found: Summary) -> list[Row]:
 
 
 def _handler(channel: str) -> str:
-    """Channels that no author has named are empty, or begin with a hyphen."""
+    """Return a channel's display name. Built-in channels are empty or begin with a hyphen."""
     return channel if channel[:1].isalpha() else f"({channel.removeprefix('-') or 'create'})"
 
 
 def _shard(context: AdminContext, part: Part) -> str:
-    """The shard of a document; empty for lists and aggregates, which are of all shards."""
+    """Return the shard of a work item's document, or an empty string for lists and aggregates, which span all shards."""
     (space, key), _, _ = part
     return str(context.core.router.shard_of(space, key)) if key else ""
 
@@ -137,7 +137,7 @@ def _document_row(part: Part, took_s: float) -> Row:
 
 
 def _whose(found: Summary, name: tuple[str, str], took_s: float) -> Row:
-    """A document, with the principal for whom most of the work on it was."""
+    """Return a document's row, naming the principal that caused the majority of its work, if there is one."""
     parts = [(spent_s, part) for part, spent_s in found.parts.items() if part[0] == name]
     reads = 2 * sum(spent_s for spent_s, part in parts if part[2]) > took_s
     by_principal: dict[str, float] = {}

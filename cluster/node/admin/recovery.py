@@ -1,8 +1,7 @@
-"""Recovery of shards that lost the majority of their voters for good. `cluster.placement.recovery` has the steps and their
-order.
+"""The admin calls that recover shards from permanent quorum loss. `cluster.placement.recovery` defines the procedure.
 
-`moot shards recover` drives it, node by node. Each call concerns this node alone, or is a message to the system document, so
-the command may be interrupted between any two calls and run again.
+`moot shards recover` drives it node by node. Each call either affects only this node or sends a message to the system document,
+so the command can be interrupted between any two calls and rerun.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from cluster.storage.bundles import BundleStore
 
 
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
-    """AdminService.SurveyReplicas: what this node holds of shards, and which of the lost nodes it hears."""
+    """AdminService.SurveyReplicas: report this node's replicas, and which of the supposedly lost nodes it can still reach."""
     lost = _lost_nodes(request)
     await wait_until(lambda: context.core.recovery.is_settled)
     survey = context.core.recovery.survey(lost)
@@ -83,21 +82,22 @@ def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
 
 
 async def verify_replica(context: AdminContext, request: Row) -> Row:
-    """AdminService.VerifyReplica: read the next part of a replica. When it has found damage, the next survey reports that."""
+    """AdminService.VerifyReplica: verify the next chunk of a replica. The next survey reports any corruption found."""
     recovery = context.core.recovery
     await wait_until(lambda: recovery.is_settled)
     try:
         after = recovery.verify(ShardId(request["shard_id"]), request["after"], context.monotonic_ms())
     except (NoReplica, StorageDamaged) as error:
-        await make_durable(context)  # that turn takes down a replica with a damaged log
+        await make_durable(context)  # this turn also stops a replica whose log is corrupt
         return {"problem": error.message, "after": b""}
     return {"problem": "", "after": after}
 
 
 async def bar_nodes(context: AdminContext, request: Row) -> Row:
-    """AdminService.BarNodes: accept nothing from these nodes ever again. Durable before it is answered.
+    """AdminService.BarNodes: fence these nodes permanently. The change is durable before the call returns.
 
-    Raises NodeAlive; StaleConfiguration if the plan would erase more here than it says; InvalidRequest if it needs a plan.
+    Raises NodeAlive, StaleConfiguration if the plan would erase more on this node than it declares, or InvalidRequest if a
+    required plan is missing.
     """
     core = context.core
     lost = _lost_nodes(request)
@@ -107,12 +107,12 @@ async def bar_nodes(context: AdminContext, request: Row) -> Row:
     if not request.get("has_plan"):
         _check_plain(core.recovery.survey(lost))
     core.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())])
-    await make_durable(context)  # also if an earlier call has barred them: it may still be waiting
+    await make_durable(context)  # needed even on a retry, because the earlier call may not have synced yet
     return {}
 
 
 def _check_plain(survey: Survey) -> None:
-    """Raise InvalidRequest if a planner before release 0.4 would misjudge a replica. It knows only where each log ends."""
+    """Raise InvalidRequest if a replica would mislead a planner before release 0.4, which knows only where each log ends."""
     for each in survey.replicas:
         if each.detached or each.saved > each.last_index:
             raise InvalidRequest(
@@ -122,17 +122,17 @@ def _check_plain(survey: Survey) -> None:
 
 
 async def record_recovery(context: AdminContext, request: Row, principal: str) -> Row:
-    """AdminService.RecordRecovery: write the plan, and who decided it, to the system document."""
+    """AdminService.RecordRecovery: record the plan and its operator in the system document."""
     shards = tuple([_recovery_of(row) for row in request["shards"]])
     dead = tuple(map(ShardId, request["dead"]))
-    starts = request.get("unreported", ())  # a gateway of release 0.2 passes no such field on
+    starts = request.get("unreported", ())  # a gateway of release 0.2 does not forward this field
     unreported = tuple([ShardStart(ShardId(row["shard_id"]), row["start"]) for row in starts])
     lost = tuple(sorted(_lost_nodes(request)))
     plan = RecoveryPlan(lost, barred=True, removed=False, shards=shards, dead=dead, unreported=unreported)
     plan = replace(plan, next_shard=request.get("next_shard_id", 0), version=request.get("version", 0))
     own = registry.find(context.core.metadata.current.nodes, context.core.node)
     if plan.next_shard and own is not None and own.directory:
-        # The recovered system shard may end before this node joined. Other such survivors register through this one.
+        # The recovered system shard may predate this node's join. Other such survivors register through this node.
         await context.system_document.send("node", register_message(own))
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
@@ -144,7 +144,7 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
 
 
 async def install_code(context: AdminContext, request: Row) -> Row:
-    """AdminService.InstallCode: a bundle from the archive, or a part of one. Raises InvalidRequest."""
+    """AdminService.InstallCode: install a bundle from the archive, or one chunk of it. Raises InvalidRequest."""
     if not context.core.barred:
         raise InvalidRequest("no node is barred here, so no shard has lost its majority")
     context.core.install_code(request["part"], request["earlier_parts"])
@@ -153,7 +153,7 @@ async def install_code(context: AdminContext, request: Row) -> Row:
 
 
 async def install_archived(context: AdminContext, request: Row) -> Row:
-    """AdminService.InstallArchived: a base from the archive, in several calls. Raises InvalidRequest."""
+    """AdminService.InstallArchived: install a base backup from the archive, over several calls. Raises InvalidRequest."""
     core, base = context.core, request["base"]
     order = replace(_own_recovery(context, request), start=request["hash_begin"], end=request["hash_end"])
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
@@ -162,7 +162,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest(f"say how far the archive has shard {order.shard}")
     continuation = _continuation_of(request["continuation"])
     if request["first"]:
-        await _revive(context, order.shard, order.vacated)  # its state stays until the base is complete
+        await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
         try:
             core.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
@@ -180,12 +180,12 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
 
 
 async def append_archived(context: AdminContext, request: Row) -> Row:
-    """AdminService.AppendArchived: entries that the lost nodes had, and the archive still has."""
+    """AdminService.AppendArchived: append archived entries that only the lost nodes had."""
     if not request["payloads"]:
         raise InvalidRequest("say which entries")
     run = Run(LogIndex(request["first_index"]), Term(request["term"]), list(request["payloads"]))
     shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
-    vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways pass no such fields on
+    vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways do not forward these fields
     if request.get("staged"):
         context.core.archived_replicas.stage(shard, run, line)
     else:
@@ -196,7 +196,7 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
 
 
 async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
-    """Open the replica of a shard if it has lost its log, or is a reserve. Raises QuorumStands."""
+    """Reopen a replica that has lost its log or is kept as a reserve. Raises QuorumStands."""
     recovery = context.core.recovery
     recovery.put_back(shard, vacated, context.monotonic_ms())
     if recovery.is_putting_back(shard):
@@ -208,7 +208,7 @@ async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, 
 
 
 def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
-    """Raises InvalidRequest unless this node is the source."""
+    """Return the shard recovery in a request. Raises InvalidRequest unless this node is its source."""
     if request["recovery"] is None:
         raise InvalidRequest("say which shard is to go on, and how")
     recovery = _recovery_of(request["recovery"])
@@ -218,9 +218,9 @@ def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
 
 
 async def recover_shard(context: AdminContext, request: Row) -> Row:
-    """AdminService.RecoverShard: this node's replica becomes the only voter, and leads.
+    """AdminService.RecoverShard: make this node's replica the only voter and the leader.
 
-    Its log may have a split. That is carried out before the answer, so that the next survey finds the new shard.
+    If its log contains a split, the split is applied before the call returns, so that the next survey finds the new shard.
     """
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
@@ -235,7 +235,7 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
             return False
         if replica.health.halted:
             return True  # the operator isolates the command next
-        lacks_code = bool(replica.health.stalled) and replica.split_staging is None  # that may never come
+        lacks_code = bool(replica.health.stalled) and replica.split_staging is None  # the code may never arrive
         return replica.serves and (replica.request_tracker.led_term is not None or lacks_code)
 
     await wait_until(leads)

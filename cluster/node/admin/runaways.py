@@ -1,4 +1,4 @@
-"""Operators' view of runaway commands: documents that stay parked or are frozen, and the isolation of a parked command."""
+"""Reports documents that runaway commands have left parked or frozen, and isolates parked commands."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ FROZEN_LISTED_MAX: Final = 100
 
 
 async def frozen_documents(core: NodeCore) -> list[Row]:
-    """The documents that are frozen after aborts or an isolation, in the shards led here."""
+    """Return the documents that were frozen by aborts or an isolation, in the shards that this node leads."""
     found: list[DocumentId] = []
     async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads and replica.health.may_read and len(found) < FROZEN_LISTED_MAX:
-            with suppress(StorageDamaged):  # the list of halted replicas must still be answered
+            with suppress(StorageDamaged):  # ListHalted must succeed despite corruption
                 found += replica.cache.frozen(FROZEN_LISTED_MAX - len(found))
     return [_document_row(each) for each in found]
 
 
 def parked_rows(core: NodeCore) -> Iterator[Row]:
-    """A `Halted` row for each command that a leader here cannot abort, because other nodes may have acknowledged it."""
+    """Yield a `Halted` row for each command that this node cannot abort, because other nodes may have acknowledged it."""
     for shard, inquiries in core.aborts.inquiries.items():
         replica = core.replicas.get(shard)
         if replica is None or not replica.leads:
@@ -47,10 +47,10 @@ def parked_rows(core: NodeCore) -> Iterator[Row]:
 
 
 def isolate_parked(core: NodeCore, replica: ShardReplica, parked: Parked, reason: str, *, unsafe: bool) -> Row:
-    """Order the isolation of a parked document's command. Raises IsolationUnsafe or Unavailable; then nothing is changed."""
+    """Start isolating a parked document's command. Raises IsolationUnsafe or Unavailable, in which case nothing is changed."""
     if not replica.leads:
         raise Unavailable(f"{core.node} does not lead shard {replica.id}", retry_after_ms=500)
-    if awaited := core.aborts.awaited(replica, parked.id):  # otherwise the leader decides without an operator
+    if awaited := core.aborts.awaited(replica, parked.id):  # otherwise the leader resolves it automatically
         if not unsafe:
             raise IsolationUnsafe(
                 f"{', '.join(awaited)} may have acknowledged the command. Isolation would lose the command and all later "

@@ -1,8 +1,8 @@
-"""Replaces the secrets of a secure cluster while it runs, and shuts out a node that was stolen.
+"""Rotates the secrets of a running secure cluster, and fences a stolen node.
 
-The node that is asked makes them, and the system document decides that they count. From then on the nodes give them to each
-other (`cluster.node.membership.shared_secrets`). If this node dies after the decision, before anybody has them, the others go
-on with the old ones, and an operator replaces them again.
+The node that receives the request generates the new secrets, and the system document commits the rotation. Nodes then
+distribute the secrets to each other (`cluster.node.membership.shared_secrets`). If the generating node fails after the commit
+but before any peer has them, the others keep the old secrets, and an operator must rotate again.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.program import OPERATOR
 
 NEWEST_S: Final = 5.0
-"""How long a node waits for the secrets that were decided last before it makes newer ones."""
+"""How long a node waits to receive the current secrets before it generates newer ones."""
 SPREAD_S: Final = 10.0
-"""How long an operator waits for nodes that are connected and do not have new secrets yet. Usually it takes 0.1 s."""
+"""How long the call waits for connected nodes to receive the new secrets. This usually takes 0.1 s."""
 LOOK_S: Final = 0.1
 RECENT_S: Final = 30 * 86_400
-"""What happened in this time is told when a node was stolen, so that people find what the thief has changed."""
+"""How far back changes are reported after a node is stolen, so that operators can audit what an attacker did."""
 RECENT_MAX: Final = 100
 
 
@@ -55,7 +55,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     if changed:
         _check_majorities(context, name)
     await _wait_for_newest(context)
-    changed |= own.number < known_access(context).secrets.safe_from  # the node that was asked before is gone with the new ones
+    changed |= own.number < known_access(context).secrets.safe_from  # an earlier rotation was lost with the node that made it
     if changed:
         await _replace(context, now_s, {"stolen": True, "distrusted": name, "reason": request["reason"]})
     return {
@@ -66,7 +66,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
 
 
 def _check_majorities(context: AdminContext, name: NodeId) -> None:
-    """Raises InvalidRequest if a shard takes nothing any more without this node."""
+    """Raise InvalidRequest if any shard would lose its quorum without this node."""
     alive = [each.node for each in context.nodes() if each.state is State.ALIVE]
     if stopped := Tolerance(voters_by_shard(context.core), alive).without([name]):
         raise InvalidRequest(
@@ -76,7 +76,7 @@ def _check_majorities(context: AdminContext, name: NodeId) -> None:
 
 
 def _recent(now: ClusterMetadata, since_ms: int) -> list[Row]:
-    """What a thief may have done since then, oldest first."""
+    """Return the changes since `since_ms` that an attacker could have made, oldest first."""
     changes = [(each.at_ms, each.by, each.what, each.reason) for each in now.access.changes]
     changes += [(each.since_ms, "", f"node {each.node} is {each.standing.name.lower()}", "") for each in now.nodes]
     changes += [
@@ -89,9 +89,9 @@ def _recent(now: ClusterMetadata, since_ms: int) -> list[Row]:
 
 
 async def replace_secrets(context: AdminContext, now_s: int, request: Row) -> int:
-    """Make new secrets, and have the cluster use them. Returns their number. request: the rest of `ReplaceSecrets`.
+    """Rotate the cluster's secrets, and return their new number. request: the remaining fields of `ReplaceSecrets`.
 
-    Raises InvalidRequest in a plain cluster, if somebody else does the same, or if a node would be locked out.
+    Raises InvalidRequest in a plain cluster, during a concurrent rotation, or if a node would be locked out.
     """
     security_of(context)
     if not request["stolen"]:
@@ -101,22 +101,23 @@ async def replace_secrets(context: AdminContext, now_s: int, request: Row) -> in
 
 
 def _own_secrets(context: AdminContext) -> OwnSecrets:
-    """Raises InvalidRequest in a plain cluster."""
+    """Return this node's secrets. Raises InvalidRequest in a plain cluster."""
     own = security_of(context).secrets
     assert own is not None, "nodes have secrets"
     return own
 
 
 async def _wait_for_newest(context: AdminContext) -> None:
-    """Wait a while for the secrets that were decided last. If nobody has those, they are replaced too."""
+    """Wait briefly for the current secrets. If no node has them, the next rotation supersedes them."""
     with suppress(TimeoutError):
         async with asyncio.timeout(NEWEST_S):
             await wait_until(lambda: not lacks_secrets(_own_secrets(context), known_access(context)))
 
 
 async def _replace(context: AdminContext, now_s: int, request: Row) -> int:
-    """Nodes take only secrets with a higher number than their own. A recovery of the system shard may have lost the decisions
-    about those, and then it takes several to get there.
+    """Rotate until the number exceeds this node's own, because nodes accept only secrets with a higher number.
+
+    That can take several rotations if a recovery of the system shard has lost earlier ones.
     """
     own = _own_secrets(context)
     had = number = own.number
@@ -131,8 +132,9 @@ async def _replace(context: AdminContext, now_s: int, request: Row) -> int:
 
 
 async def _check_all_known(context: AdminContext) -> None:
-    """Raises InvalidRequest if a node has not run yet. It comes back by its key, which nobody knows. A node that runs for the
-    first time gets a moment to tell it.
+    """Raise InvalidRequest if a node has never started. After a rotation, it could rejoin only with a registered key.
+
+    A node that is starting for the first time is given a moment to register its key.
     """
     with suppress(TimeoutError):
         async with asyncio.timeout(NEWEST_S):
@@ -145,13 +147,13 @@ async def _check_all_known(context: AdminContext) -> None:
 
 
 def _unknown(now: ClusterMetadata) -> list[NodeId]:
-    """Nodes of the cluster whose keys nobody knows."""
+    """Return the cluster members whose keys are not registered."""
     known = {each.node for each in now.access.nodes if each.key}
     return [each.node for each in now.nodes if each.belongs and each.node not in known]
 
 
 async def _nodes_lacking(context: AdminContext, number: int) -> list[str]:
-    """The nodes that do not have these secrets. Those that are connected get some time."""
+    """Return the nodes that do not have these secrets, after waiting for the connected ones to receive them."""
 
     async def gets_them(node: NodeId) -> None:
         while node in context.core.connected:

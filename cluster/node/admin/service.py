@@ -1,7 +1,7 @@
-"""AdminService of a node: finds the function that answers a method.
+"""Dispatches the methods of AdminService to their handlers.
 
-Requests and responses are plain dictionaries in the shape of admin.proto (`cluster.gateway.admin` converts them). Reading shows
-what this node has. Changes of the cluster are messages to the system document, or calls to the leader of a shard.
+Requests and responses are plain dictionaries that mirror admin.proto (`cluster.gateway.admin` converts them). Reads return this
+node's local state. Changes are sent to the system document or forwarded to the leader of a shard.
 """
 
 from __future__ import annotations
@@ -108,11 +108,11 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "CauseFault": chaos.cause_fault,
     "ListDivergences": faults.list_divergences,
 }
-"""Methods that keep or log the name of the caller, or look at its roles."""
+"""The methods that store or log the caller's name, or check its roles."""
 
 
 class AdminService:
-    """Answers operators, and calls of other nodes for shards that this node leads."""
+    """A node's admin API, which serves calls from operators and calls that other nodes forward."""
 
     def __init__(self, context: AdminContext) -> None:
         self._context = context
@@ -127,7 +127,7 @@ class AdminService:
         serve(leader_messages.EXPLAIN_PLACEMENT, partial(placement.explain_placement_as_leader, context))
 
     async def call_at(self, node: str, method: str, request: Row, principal: str) -> Row:
-        """The same at one node, which may be another one. Raises ClusterError."""
+        """Run a method on the named node, which may be this one. Raises ClusterError."""
         if node == self._context.core.node:
             return await self.call(method, request, principal)
         if node not in [status.node for status in self._context.nodes()]:

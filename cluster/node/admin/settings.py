@@ -1,4 +1,4 @@
-"""Settings of spaces: what there are, and how owners change them."""
+"""Reads and changes the settings of spaces."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from cluster.shard.model.settings import NEWER, SETTINGS, given_settings, parse
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
 CODE = "code"
-"""The setting of operators."""
+"""The one setting that only operators may change."""
 LANGUAGES = Choice(("any", "wasm"))
 
 
 async def configure_space(context: AdminContext, request: Row) -> Row:
-    """AdminService.ConfigureSpace. When it returns, all connected nodes know the settings."""
+    """AdminService.ConfigureSpace. Returns once the settings have reached all connected nodes."""
     if CODE in request["settings"]:
         return await _restrict_code(context, request)
     metadata = context.core.metadata
@@ -45,7 +45,10 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
 
 
 async def _restrict_code(context: AdminContext, request: Row) -> Row:
-    """Operators decide this, also before the space is there. Whoever deploys Python runs it in the processes of the nodes."""
+    """Set the languages that a space accepts, even before it exists.
+
+    Only operators may, because Python runs inside the nodes.
+    """
     try:
         wanted = msgspec.json.decode(request["settings"][CODE])
     except UNDECODABLE:

@@ -1,4 +1,4 @@
-"""What a node knows of shards: their intervals, leaders, replicas and configurations."""
+"""Reports this node's view of the shards: their hash ranges, leaders, replicas and configurations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def list_shards(context: AdminContext, request: Row) -> Row:
 
 
 async def where(context: AdminContext, request: Row) -> Row:
-    """AdminService.Where: the shard of a document, whether the document exists or not."""
+    """AdminService.Where: return a document's shard, whether or not the document exists."""
     document = named_document(request)
     router = context.core.router
     shard = router.map.shard(router.shard_of(document.space, document.key))
@@ -63,7 +63,7 @@ async def get_shard_configuration(context: AdminContext, request: Row) -> Row:
 
 
 def shards_changing(core: NodeCore) -> list[ShardId]:
-    """Shards led by this node whose configuration has learners or is joint."""
+    """Return the shards that this node leads whose configuration has learners or is joint."""
     led = [(shard, replica.raft.configuration) for shard, replica in core.replicas.items() if replica.leads]
     return sorted(shard for shard, configuration in led if configuration.learners or configuration.outgoing)
 
@@ -90,7 +90,7 @@ def _planned_split(core: NodeCore, shard: ShardId) -> Row | None:
 
 
 def _replica_rows(core: NodeCore, shard: Shard, leader: str) -> list[Row]:
-    """From the shard's own configuration if this node has a replica, else from the shard map."""
+    """List a shard's replicas from its Raft configuration if this node has a replica, and otherwise from the shard map."""
     status = core.changes.status(shard.shard)
     if status is None or not status.members:
         return [
@@ -114,7 +114,7 @@ def _replica_rows(core: NodeCore, shard: Shard, leader: str) -> list[Row]:
 
 
 def _member_row(status: ConfigurationStatus, member: Member, state: State | None) -> Row:
-    """Only the leader knows how far the other replicas are."""
+    """Describe one member of a configuration. Only the leader knows the replication progress."""
     return {
         "replica_id": member.replica,
         "node_id": member.node,

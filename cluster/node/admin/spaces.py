@@ -1,7 +1,7 @@
-"""Deployments of a space's code: deploy, roll back, retry upgrades, and show what runs.
+"""Manages the code of spaces: deploys it, rolls it back, retries upgrades, and reports what is running.
 
-New code is compared here with what it replaces. The message to the system document carries the number of deployments that was
-compared with, so a deployment that somebody else made meanwhile is not overwritten unseen.
+New code is checked for compatibility with the code that it replaces. The message to the system document carries the deployment
+count at the time of the check, so a concurrent deployment is never overwritten silently.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ from cluster.shard.system.spaces import version_stands
 
 FAILED_LISTED_MAX = 100
 WHOLE_BYTES_MAX = 1024 * 1024
-"""Of code that is deployed with one command."""
+"""The largest bundle that is deployed in a single command."""
 KNOWN_WAIT_MS = 3_000
 KNOWN_POLL_MS = 10
 
@@ -65,13 +65,13 @@ KNOWN_POLL_MS = 10
 
 
 async def deploy_space(context: AdminContext, request: Row) -> Row:
-    """AdminService.DeploySpace. Raises InvalidBundle, with every finding, when the code may not follow what is there."""
+    """AdminService.DeploySpace. Raises InvalidBundle, with all findings, if the code is incompatible with the deployed code."""
     if request["settings"]:
         raise InvalidRequest("a deployment brings no settings: call ConfigureSpace")
     metadata = context.core.metadata
     name = request["space"]
     given = _bundle_of(request)
-    _check_language(context, name, python=not decode(given).manifest)  # before anything runs it
+    _check_language(context, name, python=not decode(given).manifest)  # before any of the code runs
     plan = _plan_of(request["plan"])
     before = metadata.find_space(name)
     deployed = context.core.bundle(before.code_hash) if before is not None else None
@@ -90,28 +90,28 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
         "expected": before.deployments if before is not None else 0,
     }
     answer = await _propose(context, message, bundle)
-    await wait_until_known(context, answer["version"], program.code_hash)  # here it is already, while `program` is held
+    await wait_until_known(context, answer["version"], program.code_hash)  # `program` keeps it compiled on this node
     space = _space_row(context.core, metadata.space(name))
     return {"space": space, "changed": answer["changed"], **told}
 
 
 async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
-    """Have a deployment decided. Large code is logged in parts first, unless nodes of 0.1.0 may have to follow."""
+    """Commit a deployment. A large bundle is first logged in chunks, unless its format must be readable by release 0.1.0."""
     send = context.system_document.send
     if len(bundle) <= WHOLE_BYTES_MAX or format_of(bundle) < PARTS_FORMAT_MIN:
         return await send("deploy", message | {"bundle": base64.b64encode(bundle).decode()})
     parts = [bundle[at : at + PART_BYTES_MAX] for at in range(0, len(bundle), PART_BYTES_MAX)]
     message = message | {"parts": [bundle_hash(part).hex() for part in parts]}
     if {bundle_hash(part) for part in parts} <= set(context.core.metadata.current.parts):
-        with suppress(InvalidBundle):  # a new leader may have the decisions from a snapshot, and not the parts
-            return await send("deploy_parts", message)  # the caller comes again, because the leader still compiled
+        with suppress(InvalidBundle):  # a new leader may have the metadata from a snapshot, but not the chunks
+            return await send("deploy_parts", message)  # a retry after the leader was still compiling
     for part in parts:
         await send("part", {"space": message["space"], "part": base64.b64encode(part).decode()})
     return await send("deploy_parts", message)
 
 
 def _check_releases(context: AdminContext, bundle: bytes) -> None:
-    """Raises InvalidBundle while a node of the cluster is too old to run the code."""
+    """Raise InvalidBundle if a connected node's release is too old to run the code."""
     needed = BUNDLE_PROTOCOL_VERSIONS[format_of(bundle)]
     old = sorted(node for node, version in context.versions().items() if version < needed)
     if old:
@@ -124,7 +124,7 @@ def _check_releases(context: AdminContext, bundle: bytes) -> None:
 
 
 def _check_language(context: AdminContext, space: str, *, python: bool) -> None:
-    """Raises InvalidBundle for code in Python where operators allow none."""
+    """Raise InvalidBundle for Python code in a space that is restricted to WebAssembly."""
     if python and space in context.core.metadata.current.wasm_only:
         raise InvalidBundle(
             f"language: space {space} takes WebAssembly only, because Python would run in the processes of the nodes; "
@@ -135,7 +135,7 @@ def _check_language(context: AdminContext, space: str, *, python: bool) -> None:
 
 
 async def _compare(context: AdminContext, space: Space, after: Program, plan: Plan, request: Row) -> Row:
-    """What the code costs documents and clients, as in the response. Raises InvalidBundle."""
+    """Check new code against the deployed code, and return the dropped fields and warnings. Raises InvalidBundle."""
     newest, *predecessors = await _programs(context, space.code_hash, *_predecessors(space, after.code_hash))
     warnings: list[str] = []
     if newest.code_hash != after.code_hash:
@@ -153,7 +153,7 @@ async def _compare(context: AdminContext, space: Space, after: Program, plan: Pl
 async def _check_follows(
     context: AdminContext, space: Space, newest: Program, predecessors: list[Program], after: Program, *, force: bool
 ) -> None:
-    """Raises InvalidBundle if documents cannot get the code, or clients would be refused."""
+    """Raise InvalidBundle if documents cannot be upgraded to the code, or if it would break existing clients."""
     version = int(after.schema()["version"])
     withdrawn = {each.code_hash for each in space.walked if each.withdrawn}
     stands = version < space.version_max or (version == space.version_max and not keeps_state(newest, after))
@@ -166,7 +166,7 @@ async def _check_follows(
 
 
 def _other_space(context: AdminContext, space: Space, newest: Program, after: Program) -> str:
-    """What to do with code that seems to be of another project, and came to this space by its name."""
+    """Return advice for code that appears to come from another project with the same space name, or an empty string."""
     had, has = document_place(newest), document_place(after)
     if had == has:
         return ""
@@ -178,20 +178,21 @@ def _other_space(context: AdminContext, space: Space, newest: Program, after: Pr
 
 
 async def _programs(context: AdminContext, *codes: bytes) -> list[Program]:
-    """Deployed code, which this node may have to compile first."""
+    """Return deployed programs, compiling them first if necessary."""
     return await context.code.run_long(lambda: [context.core.programs.get(code) for code in codes])
 
 
 def _predecessors(space: Space, code: bytes) -> list[bytes]:
-    """Codes whose documents would be upgraded directly to `code` if it were deployed to all documents."""
+    """Return the hashes of the code that would upgrade directly to `code` if it were deployed to all documents."""
     after = space.deployed(Deployment(code, space.version_max + 1, "", 0, Plan()))
     codes = dict.fromkeys(each.code_hash for each in space.walked)
     return [each for each in codes if after.next_code("", each) == code]
 
 
 async def _pending_handlers(context: AdminContext, space: str, handlers: frozenset[str]) -> frozenset[str]:
-    """Those of `handlers` that an alarm or an ask of some document names. Asks the leader of every shard, and raises
-    ClusterError when one does not answer: its documents may need them.
+    """Return the subset of `handlers` that are the target of a pending alarm or ask in any document.
+
+    Queries the leader of every shard, and raises ClusterError if one does not respond, because its documents may need them.
     """
     found: set[str] = set()
     for shard in context.core.router.map.shards:
@@ -203,7 +204,7 @@ async def _pending_handlers(context: AdminContext, space: str, handlers: frozens
 
 
 async def find_pending_as_leader(context: AdminContext, request: FindPendingRequest) -> FindPendingResponse:
-    """Raises NotLeader or Unavailable. All handlers are named when not every document could be looked at."""
+    """Serve FindPending. An incomplete scan reports all handlers as pending. Raises NotLeader or Unavailable."""
     replica = _whole_replica(context.core, request)
     wanted = frozenset(request.handlers)
     found = context.loop.run_long(lambda: pending(replica.cache, request.space, wanted))
@@ -211,7 +212,7 @@ async def find_pending_as_leader(context: AdminContext, request: FindPendingRequ
 
 
 async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan) -> list[str]:
-    """Those of `fields` in which a document that the plan includes holds a value. If the leader of a shard cannot say, all."""
+    """Return the subset of `fields` that hold a value in any document in the plan, or all of them if a query fails."""
     found: set[str] = set()
     for shard in context.core.router.map.shards:
         if shard.shard != SYSTEM_SHARD and len(found) < len(fields):
@@ -225,7 +226,7 @@ async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan
 
 
 async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -> FindHeldResponse:
-    """Raises NotLeader or Unavailable. Others are served between the pieces that are read."""
+    """Serve FindHeld, yielding to the event loop between chunks. Raises NotLeader or Unavailable."""
     plan = Plan(request.keys, request.prefix, request.percent)
     search = HeldValues(request.space, frozenset(request.fields), plan, context.core.programs)
     while not search.complete:
@@ -236,7 +237,7 @@ async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -
 
 
 def _whole_replica(core: NodeCore, request: FindPendingRequest | FindHeldRequest) -> ShardReplica:
-    """The replica to search. Raises NotLeader, and Unavailable if it has given documents to a shard that nobody will ask."""
+    """Return the replica to scan. Raises NotLeader, or Unavailable if a split moved documents that the caller would miss."""
     replica = serving_replica(core, ShardId(request.shard_id))
     if replica.shard.end < request.end:
         raise Unavailable(f"shard {request.shard_id} was just split", retry_after_ms=200)
@@ -244,10 +245,10 @@ def _whole_replica(core: NodeCore, request: FindPendingRequest | FindHeldRequest
 
 
 async def wait_until_known(context: AdminContext, version: int, code: bytes = b"") -> None:
-    """Wait until this node and all connected ones know a decision.
+    """Wait until this node and all connected nodes have applied a metadata version.
 
-    code: wait until they have compiled this too. Whoever uses a document then gets the new code: its leader upgrades it first,
-    and needs both for that. A node that was restarted compiles code only when it needs it.
+    code: also wait until they have compiled this code. A leader needs both to upgrade a document on its next use. A restarted
+    node compiles code only on demand.
     """
     await context.system_document.wait_for_version(version)
     core = context.core
@@ -260,7 +261,7 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
 
 
 async def roll_back_space(context: AdminContext, request: Row) -> Row:
-    """AdminService.RollbackSpace. Raises InvalidRequest when there is no earlier deployment."""
+    """AdminService.RollbackSpace. Raises InvalidRequest if there is no earlier deployment."""
     metadata = context.core.metadata
     space = metadata.space(request["space"])
     before = space.behind()
@@ -289,19 +290,19 @@ async def retry_upgrades(context: AdminContext, request: Row) -> Row:
     return {"space": _space_row(context.core, metadata.space(space.name))}
 
 
-# -- showing -------------------------------------------------------------------------------------------------------------
+# -- reporting -----------------------------------------------------------------------------------------------------------
 
 
 async def list_spaces(context: AdminContext, request: Row) -> Row:
     """AdminService.ListSpaces."""
     spaces = context.core.metadata.current.spaces
-    checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not pass it on
+    checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not forward this field
     exposures = [row for space in checked for row in await _exposures(context, space)]
     return {"spaces": [_space_row(context.core, space) for space in spaces], "exposures": exposures}
 
 
 async def _exposures(context: AdminContext, space: Space) -> list[Row]:
-    """What the codes that documents of a space can stay on may expose. Code that this node lacks is left out."""
+    """Return the potential data exposures of all code that a space's documents may still run, if this node has it."""
     found: list[str] = []
     for deployment in reversed([each for each in space.walked if not each.withdrawn]):
         bundle = context.core.bundle(deployment.code_hash)
@@ -362,7 +363,7 @@ def _space_row(core: NodeCore, space: Space) -> Row:
 
 
 def _checked_row(name: str, before: Space | None, program: Program, size: int) -> Row:
-    """The space as it would be after a deployment that was only checked. size: of the bundle."""
+    """Describe the space as it would be after a dry-run deployment. size: the bundle's size in bytes."""
     return {
         "name": name,
         "code_hash": program.code_hash,
@@ -388,7 +389,7 @@ def _deployment_row(deployment: Deployment) -> Row:
 
 
 def _plan_of(given: Row | None) -> Plan:
-    """Which documents get the code: all of them unless the request says otherwise."""
+    """Return the rollout plan of a request, which includes all documents by default."""
     if given is None:
         return Plan()
     percent = given["percent"]
@@ -396,7 +397,7 @@ def _plan_of(given: Row | None) -> Plan:
 
 
 def _bundle_of(request: Row) -> bytes:
-    """The bundle of a request, made from its files if it has none. Raises InvalidRequest."""
+    """Return a request's bundle, or build one from its files. Raises InvalidRequest."""
     bundle: bytes = request["bundle"]
     if bundle:
         return bundle
@@ -405,7 +406,7 @@ def _bundle_of(request: Row) -> bytes:
 
 
 def _entry_module(files: tuple[tuple[str, bytes], ...]) -> str:
-    """The module that a bundle starts from: its manifest, its only file, or its package. Raises InvalidRequest."""
+    """Return a bundle's entry module: its manifest, its only file, or its package. Raises InvalidRequest."""
     if not files:
         raise InvalidRequest("a deployment brings a bundle or files")
     if any(path == MANIFEST for path, _ in files):

@@ -1,7 +1,7 @@
-"""Splitting a shard by hand: finds the middle, and writes the plan to the system document.
+"""Manual shard splits: finds the midpoint, and records the plan in the system document.
 
-Only the shard's leader can find the middle, because it reads what the shard holds. The shard carries the plan out by itself
-(`cluster.shardmap.split`); nothing here waits for that.
+Only the shard's leader can find the midpoint, because that requires reading the shard's data. The shard executes the plan
+asynchronously (`cluster.shardmap.split`), and the call does not wait for it.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from cluster.shardmap.map import Split
 from cluster.shardmap.split import plan_split
 
 READ_BYTES = 256 * 1024
-"""Records read without a pause: a millisecond or two, in which the node does nothing else."""
+"""The bytes of checkpoints read in one step, which blocks the node for a millisecond or two."""
 SAMPLE_BYTES_MAX = 16 * 1024 * 1024
-"""This much of a large shard is enough to find its middle."""
+"""A sample of this size is enough to find the midpoint of a large shard."""
 MAP_POLL_MS = 50
 MAP_POLLS_MAX = 20
 
@@ -29,8 +29,8 @@ MAP_POLLS_MAX = 20
 async def split_shard(context: AdminContext, request: Row) -> Row:
     """AdminService.SplitShard.
 
-    Raises UnknownShard or InvalidSplit, with nothing changed; NotLeader while the shard has no leader to find the middle;
-    OutcomeUnknown when the plan may have been made.
+    Raises UnknownShard or InvalidSplit with nothing changed, NotLeader if there is no leader to find the midpoint, or
+    OutcomeUnknown if the plan may have been recorded.
     """
     core = context.core
     shard = find_shard(core.router.map, request["shard_id"]).shard
@@ -51,16 +51,16 @@ async def split_shard(context: AdminContext, request: Row) -> Row:
 
 
 async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[Split, bool]:
-    """The split of `shard` at `at`, planned or done, and whether this call planned it. Raises InvalidSplit."""
+    """Return the planned or completed split of `shard` at `at`, and whether this call planned it. Raises InvalidSplit."""
     core = context.core
     known = _known_split(core, shard, at)
     if known is not None:
         return known, False
-    plan_split(core.router.map.state, shard, at)  # refuses what is invalid before the system document is asked
+    plan_split(core.router.map.state, shard, at)  # validates the split before it is proposed
     try:
         answer = await context.system_document.send(SPLIT_CHANNEL, {"shard": shard, "at": at})
     except HandlerRefused as error:
-        for _ in range(MAP_POLLS_MAX):  # another caller may have planned it, and this node's map be older than that
+        for _ in range(MAP_POLLS_MAX):  # another caller may have planned it, and this node's map may be stale
             await asyncio.sleep(MAP_POLL_MS / 1000)
             known = _known_split(core, shard, at)
             if known is not None:
@@ -71,7 +71,7 @@ async def _plan_split(context: AdminContext, shard: ShardId, at: int) -> tuple[S
 
 
 def _known_split(core: NodeCore, shard: ShardId, at: int) -> Split | None:
-    """The split of `shard` at `at` if this node's map has it, planned or done."""
+    """Return the planned or completed split of `shard` at `at`, if this node's shard map has it."""
     existing = core.router.map.planned_split(shard)
     if existing is not None:
         return existing if existing.at == at else None
@@ -95,7 +95,7 @@ def _split_row(core: NodeCore, split: Split, *, changed: bool) -> Row:
 
 
 async def find_middle_as_leader(context: AdminContext, request: FindMiddleRequest) -> FindMiddleResponse:
-    """The key hash that halves a shard by size. Raises NotLeader or InvalidSplit."""
+    """Find the key hash that divides a shard into halves of equal size. Raises NotLeader or InvalidSplit."""
     core = context.core
     shard = find_shard(core.router.map, request.shard_id)
     estimate = SizeEstimate()

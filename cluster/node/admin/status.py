@@ -1,9 +1,9 @@
-"""The health of the cluster as one node knows it: what `moot status`, `moot nodes` and the metrics show.
+"""Reports one node's view of cluster health, for `moot status`, `moot nodes` and the metrics.
 
-Any node answers for all nodes, also while the system shard has no leader. Voters of a shard come from this node's replica if
-that is as new as the shard map, else from the map. States of nodes, and their disk and memory, come from gossip.
+Any node can report on all nodes, even while the system shard has no leader. A shard's voters come from the local replica if
+that is at least as recent as the shard map, and otherwise from the map. Node states and resource usage come from gossip.
 
-Invariant: what is not known is missing in the answer, never 0.
+Invariant: unknown values are omitted from the response, never reported as 0.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from cluster.placement.tolerance import Tolerance, Voters
 from cluster.raft.messages import Configuration
 
 LAGGING_SHOWN_MAX = 100
-"""Replicas that lack entries in one answer. When a node takes nothing any more, all of its replicas do."""
+"""The most lagging replicas in one response. If a node stops accepting entries, all of its replicas lag."""
 UNREADABLE_SHOWN_MS = 60_000.0
-"""Messages that could not be read are forgotten after this time. Some kinds are sent only now and then."""
+"""How long undecodable messages are reported. This is generous, because some message types are sent infrequently."""
 
 
 async def get_status(context: AdminContext, request: Row, principal: str) -> Row:
@@ -55,7 +55,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     tolerance = Tolerance(voters, alive)
     stopped = set(tolerance.stopped)
     no_help = {each.node for each in lagging} | set(context.peer_refusals())
-    useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count for a majority
+    useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count toward a quorum
     ahead_ms, right_in_ms = await documents_ahead(core)
     served = not leaderless and not under_replicated and core.metadata.current.version > 0
     return {
@@ -143,7 +143,7 @@ async def explain_node(context: AdminContext, request: Row) -> Row:
 
 
 def lagging_replicas(context: AdminContext) -> list[Lagging]:
-    """Replicas that lack entries of their leader here and do not take them, although their nodes are alive."""
+    """Return the lagging followers that are not accepting this node's entries although their nodes are alive."""
     found = context.core.lagging.found(context.core.now_ms)
     if not found:
         return []
@@ -152,7 +152,7 @@ def lagging_replicas(context: AdminContext) -> list[Lagging]:
 
 
 def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
-    """Nodes with which this one has no common language, and why: another release, other secrets, or a mistake in either."""
+    """Return the peers with which this node cannot communicate, and why: a different release, different secrets or a bug."""
     core = context.core
     problems = [
         (node, f"one refuses the connection of the other ({refusal})") for node, refusal in context.peer_refusals().items()
@@ -164,7 +164,7 @@ def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
 
 
 def voters_by_shard(core: NodeCore) -> Iterator[tuple[ShardId, Voters]]:
-    """The nodes whose votes each shard needs, by the newest configuration that this node knows."""
+    """Yield each shard's voter nodes, according to the latest configuration that this node knows."""
     known: dict[object, Voters] = {}
     for shard in core.router.map.shards:
         replica = core.replicas.get(shard.shard)
@@ -178,21 +178,21 @@ def voters_by_shard(core: NodeCore) -> Iterator[tuple[ShardId, Voters]]:
 
 
 def _voters_of(configuration: Configuration) -> Voters:
-    """One set of nodes; two if the configuration is joint."""
+    """Return the set of voter nodes, or two sets for a joint configuration."""
     nodes = dict(configuration.places)
     sets = [configuration.voters, configuration.outgoing] if configuration.outgoing else [configuration.voters]
     return tuple([frozenset(nodes[replica] for replica in each) for each in sets])
 
 
 def current_maintenance(context: AdminContext) -> Maintenance | None:
-    """The node that is under maintenance now, if there is one."""
+    """Return the node that is currently in maintenance, if any."""
     settings = context.core.metadata.current.placement
     node = settings.maintained(context.wall_ms())
     return None if node is None else Maintenance(node, settings.maintenance_until_ms)
 
 
 def resource_usage_row(load: Load | None) -> Row | None:
-    """Disk and memory as a node gossiped them; None if it did not send all figures."""
+    """Return a node's gossiped disk and memory usage, or None if any value is missing."""
     if load is None:
         return None
     node_metrics = {
@@ -206,7 +206,7 @@ def resource_usage_row(load: Load | None) -> Row | None:
 
 
 def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
-    """How far each clock is ahead of the median. Measured against its own clock, a node that is off would blame all others."""
+    """Return each clock's offset from the median. Relative to its own clock, a skewed node would see all others as skewed."""
     ahead_ms = core.clocks.peers_ahead_ms()
     if not ahead_ms:
         return {}
@@ -215,7 +215,7 @@ def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
 
 
 def _archive_progress(core: NodeCore) -> Row | None:
-    """What this node ships to the archive; None if it has none."""
+    """Return this node's archiving progress, or None if it has no archive."""
     archiver = core.archiver
     if archiver is None:
         return None
@@ -240,7 +240,7 @@ def _archive_progress(core: NodeCore) -> Row | None:
 
 
 def _secrets_status(context: AdminContext) -> Row | None:
-    """Which secrets this node has; None in a plain cluster."""
+    """Return the status of this node's secrets, or None in a plain cluster."""
     if context.security is None or context.security.secrets is None:
         return None
     wanted, number = context.core.metadata.current.access.secrets, context.security.secrets.number
@@ -249,7 +249,7 @@ def _secrets_status(context: AdminContext) -> Row | None:
 
 
 def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance) -> list[Row]:
-    """What the loss of each zone and host would mean. Hosts with one node are left out: they are the same as that node."""
+    """Return the impact of losing each zone and host. Single-node hosts are omitted, because they are equivalent to a node."""
     hosts = Counter([node.tags.host for node in nodes])
     labels = {
         "zone": {node.node: node.tags.zone for node in nodes},

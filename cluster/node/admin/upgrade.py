@@ -1,4 +1,4 @@
-"""Ends an upgrade: the cluster begins to use what only nodes of this release know."""
+"""Finalizes a rolling upgrade, which enables the features that require this release on every node."""
 
 from __future__ import annotations
 

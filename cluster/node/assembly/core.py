@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     pass
 
 NOTICE_AFTER_MS = 50.0
-"""See RaftConfig. People click after pauses of a few hundredths of a second; most messages then cost followers one turn."""
+"""See RaftConfig. Longer than typical gaps between interactive messages, so most messages cost a follower only one turn."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,9 @@ def build_core(
     """Open the replicas on disk. Raises StorageDamaged if the node's own records are corrupt.
 
     The callbacks query the network, which is built later; the core does not call them before its first turn.
-    peer_version: the protocol version of a connected peer. full_nodes: the nodes whose disks are full.
+
+    peer_version: returns the protocol version of a connected peer.
+    full_nodes: returns the nodes whose disks are full.
     """
     node = NodeId(config.node_id)
     handler_failures = HandlerFailures(monotonic_ms)
@@ -113,7 +115,7 @@ def build_core(
 
 
 def archive_rules(config: NodeConfig) -> ArchiveConfig | None:
-    """How this node ships to the archive; None if there is none."""
+    """Return this node's archiving configuration, or None if it has no archive."""
     if not config.archive:
         return None
     from cluster.node.object_store import address_of
@@ -128,7 +130,7 @@ def archive_rules(config: NodeConfig) -> ArchiveConfig | None:
 
 
 def placement_rules(config: NodeConfig) -> PlacementRules | None:
-    """How this node's controller places replicas; None if people place them."""
+    """Return the rules for automatic replica placement, or None if placement is manual."""
     if config.placement == "off":
         return None
     return PlacementRules(

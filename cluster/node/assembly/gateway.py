@@ -41,9 +41,9 @@ if TYPE_CHECKING:
 GATEWAYS_TOLD_MAX = 8
 PRINCIPAL_OPERATIONS_PER_SECOND = 5_000
 PRINCIPAL_BYTES_PER_SECOND = 16 * 1024 * 1024
-"""Bounds for one principal, where principals are proven."""
+"""The default rate limits per principal in a secure cluster."""
 ADDRESSES_KEPT_MS = 500.0
-"""Thousands of clients may come or leave at once, and it takes a while to look at all nodes."""
+"""How long node addresses are cached. Listing all nodes is slow, and thousands of clients can connect concurrently."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Gateways:
 
 
 class _SessionSource:
-    """The source of what a new session needs to know about the cluster."""
+    """A provider of the cluster information that the gateway needs for new sessions."""
 
     def __init__(self, core: NodeCore, members: Membership) -> None:
         self._core = core
@@ -70,11 +70,11 @@ class _SessionSource:
         self._addresses_until_ms = 0.0
 
     def cluster_ms(self) -> int:
-        """The time of new sessions."""
+        """Return the cluster time with which new sessions are stamped."""
         return self._core.cluster_time.read(monotonic_ms())
 
     def dependencies(self) -> Dependencies:
-        """Some of the other nodes that are alive. Clients get different ones, so the loss of this node spreads them."""
+        """Return the cluster information, with a random sample of live gateways so that clients spread out on failover."""
         if monotonic_ms() >= self._addresses_until_ms:
             nodes = [status for status in self._members.node_statuses() if status.client_address]
             self._addresses = [status.client_address for status in nodes]
@@ -103,7 +103,8 @@ def build_gateway(
 ) -> Gateways:
     """Build the servers and the backend that they share. The caller starts them.
 
-    ready: whether load balancers should send clients to this node. streams: the number of open streams of each principal.
+    ready: returns whether load balancers should send clients to this node.
+    streams: returns the number of open streams of each principal.
     """
     loop, times = network.loop, CallTimes()
     ask = partial(run_operation, loop)
@@ -237,7 +238,7 @@ def _metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
 
 
 def _limits(config: NodeConfig, connections_max: int, *, secure: bool) -> Limits:
-    """The limits of a gateway, with fewer connections than usual where the system grants fewer open files."""
+    """Return a gateway's limits, with fewer connections than the default if the file descriptor limit is low."""
     usual = Limits()
     return Limits(
         connections_max=min(usual.connections_max, connections_max),

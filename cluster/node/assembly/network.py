@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 
 class SavedPeers:
-    """The peer addresses in the cluster file, which are also the seeds of gossip."""
+    """The persistent list of peer addresses in the cluster file, which also seeds gossip."""
 
     def __init__(self, config: NodeConfig, cluster_file: ClusterFile, gossip: NodeGossip) -> None:
         self._config = config
@@ -98,7 +98,9 @@ def build_network(
 ) -> Network:
     """Wire the core to its peers. The caller starts the transport and gossip.
 
-    on_metadata, on_heartbeats, on_stall: see `NodeLoop`. load: this node's load, for gossip. fail: ends the node.
+    on_metadata, on_heartbeats, on_stall: see `NodeLoop`.
+    load: returns this node's load, for gossip.
+    fail: stops the node with a fatal error.
     """
     node, engine, peers = core.node, storage.engine, storage.cluster_file.peers
     delayed_links = DelayedLinks()

@@ -1,11 +1,11 @@
-"""How a node finds its cluster when it starts. One of three things decides:
+"""Finds a node's cluster at startup. There are three cases:
 
-    the data directory knows its cluster   the node goes on; initial_nodes and --join are checked, and help to find the others
-    initial_nodes, or --init               a new cluster begins, here and on the other nodes of the list
-    --join                                 a node of a running cluster is asked; the new node starts without replicas
+    the data directory has a cluster   the node resumes; initial_nodes and --join are validated, and used to find peers
+    initial_nodes, or --init           the node creates a cluster, together with the other listed nodes
+    --join                             the node joins a running cluster through one of its members, without replicas
 
-Invariant: the identity of a directory is durable before another node is asked, and its cluster is durable before the store is
-made. So a start that was interrupted at any point goes on as the same node.
+Invariant: a directory's identity is durable before another node is contacted, and its cluster ID is durable before the store is
+created. A start that is interrupted at any point therefore resumes as the same node.
 """
 
 from __future__ import annotations
@@ -73,11 +73,11 @@ if TYPE_CHECKING:
 ASK_AGAIN_S_MIN = 0.25
 ASK_AGAIN_S_MAX = 5.0
 CHECK_S = 2.0
-"""How long a start waits for the answers of other nodes, if the directory has a cluster already."""
+"""How long a restarting member waits for responses from other nodes."""
 ASKED_MAX = 5
-"""Peers that are asked whether this node may start."""
+"""The most peers that are asked whether this node may start."""
 SLOW_ANSWER_MS = 500.0
-"""A difference of clocks counts only if the answer took less: a slow request looks like a clock that is behind."""
+"""Clock skew is trusted only if the round trip was faster than this, because a delayed request looks like a slow clock."""
 _log = logging.getLogger(__name__)
 
 PeerAddresses = list[tuple[str, int]]
@@ -85,10 +85,12 @@ PeerAddresses = list[tuple[str, int]]
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """What a node of a secure cluster shows when it introduces itself. key: the fingerprint of its own key in hexadecimal
-    digits. invitation: its secret, likewise; empty for a node that has the secrets of the cluster. secrets: their number.
+    """The credentials that a node of a secure cluster presents when it introduces itself to a peer.
 
-    is_node: whether a certificate that TLS has checked is that of a node to which it shows this.
+    key: the fingerprint of the node's key, in hexadecimal.
+    invitation: the invitation's secret, in hexadecimal; empty if the node has the cluster's secrets.
+    secrets: the sequence number of the node's cluster secrets.
+    is_node: checks that a TLS-verified certificate belongs to a node that may receive these credentials.
     """
 
     tls: ssl.SSLContext
@@ -100,8 +102,10 @@ class Shown:
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """What a node starts from. config: its configuration, with `advertise` if only its directory knows that. credentials: None
-    in a plain cluster.
+    """The result of bootstrapping: an open data directory and everything else that a node needs to start.
+
+    config: the node's configuration, with `advertise` filled in from the directory if necessary.
+    credentials: None in a plain cluster.
     """
 
     config: NodeConfig
@@ -112,10 +116,10 @@ class Bootstrap:
 
 
 async def check_addresses(config: NodeConfig) -> None:
-    """Raise OSError if a new node cannot listen where its configuration says. Call this before `bootstrap`.
+    """Raise OSError if a new node cannot bind its configured addresses. Call this before `bootstrap`.
 
-    The id of a new cluster comes from the addresses of its nodes. If the first start of one node failed after that is stored,
-    the node would keep the id when people correct the addresses, and the others would get another one.
+    A new cluster's ID is derived from its nodes' addresses. If a node stored the ID and then failed to bind, it would keep that
+    ID after the addresses were corrected, while the other nodes computed a different one.
     """
     path = Path(config.data_dir)
     if (path / CLUSTER_FILE).exists() or (path / STORE).exists():
@@ -131,11 +135,11 @@ async def check_addresses(config: NodeConfig) -> None:
 
 
 async def bootstrap(config: NodeConfig) -> Bootstrap:
-    """Open a node's data directory. A node that joins a cluster first waits until one of its nodes answers.
+    """Open a node's data directory. A joining node first waits until a member of the cluster responds.
 
-    Raises OperatorError, with the directory as it was found: ConfigurationInvalid for an empty directory when nothing says
-    which cluster it is for, WrongCluster, IdentityFenced, NodeRemoved, ClockSkewed, ReleaseMismatch, InvitationInvalid, and
-    what `open_directory` raises.
+    Raises OperatorError, leaving the directory unchanged: ConfigurationInvalid if the directory is empty and no cluster is
+    configured, WrongCluster, IdentityFenced, NodeRemoved, ClockSkewed, ReleaseMismatch, InvitationInvalid, or an error from
+    `open_directory`.
     """
     os.makedirs(config.data_dir, exist_ok=True)
     path = Path(config.data_dir)
@@ -144,8 +148,8 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
     config = _with_address(config, cluster_file)
     joining = identity is not None and not identity.boot_generation
     if cluster_file is None and identity is not None and not joining:
-        cluster_file = _new_cluster(config)  # a release that did not write the file began this directory
-    gone = identity is None and not (path / STORE).exists()  # without IDENTITY, the store still says which node this is
+        cluster_file = _new_cluster(config)  # the directory was created by a release without this file
+    gone = identity is None and not (path / STORE).exists()  # without IDENTITY, the store still identifies the node
     if cluster_file is None or joining or (not cluster_file.first and gone):
         if joining or config.join:
             return await _join(config, path, cluster_file)
@@ -168,9 +172,9 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
 
 
 def _credentials(config: NodeConfig, path: Path, *, new: bool = False) -> Credentials | None:
-    """What the node proves itself with; None in a plain cluster, whose nodes do not import any of this.
+    """Return the node's credentials, or None in a plain cluster, which never imports the security modules.
 
-    new: the directory has no cluster yet, so this decides whether its cluster is secure.
+    new: the directory has no cluster yet, so the configuration determines whether it will be secure.
     """
     if new and _begins_secure(config):
         from cluster.node.membership.credentials import first_credentials
@@ -184,7 +188,7 @@ def _credentials(config: NodeConfig, path: Path, *, new: bool = False) -> Creden
 
 
 def _begins_secure(config: NodeConfig) -> bool:
-    """Whether a new node has the secrets of its cluster, or makes them."""
+    """Whether a new node is given cluster secrets or generates them."""
     reached = not (is_loopback_host(config.host) and is_loopback_host(config.advertised_host))
     makes = config.init == "secure" or (config.init == "on" and reached and config.insecure == "off")
     return bool(config.secrets_file) or makes
@@ -196,22 +200,22 @@ def _new_cluster(config: NodeConfig) -> ClusterFile:
 
 
 def cluster_id_of(nodes: tuple[InitialNode, ...]) -> bytes:
-    """The id that all initial nodes compute from their common list."""
+    """Compute the cluster ID, which every initial node derives from the same list."""
     text = "\n".join(sorted(str(node) for node in nodes))
     return blake2b(text.encode(), digest_size=16, person=b"moot cluster").digest()
 
 
 def configured_node(config: NodeConfig) -> InitialNode:
-    """A node with the addresses of its own configuration."""
+    """Return this node with the addresses from its own configuration."""
     ports = config.client_port, config.advertised_peer_port, config.advertised_gossip_port
     return InitialNode(NodeId(config.node_id), config.advertised_host, *ports)
 
 
 def _with_address(config: NodeConfig, cluster_file: ClusterFile | None) -> NodeConfig:
-    """The configuration of a node that others can dial, or that has no others.
+    """Return the configuration with an advertised address that peers can connect to, unless the node has no peers.
 
-    A node that listens on all addresses, and is not told which one others reach, keeps the one that it had last. Raises
-    ConfigurationInvalid if it had none.
+    A node that listens on a wildcard address without `advertise` reuses its previous address. Raises ConfigurationInvalid if it
+    has none.
     """
     if not is_wildcard(config.advertised_host):
         return config
@@ -233,8 +237,9 @@ def _with_address(config: NodeConfig, cluster_file: ClusterFile | None) -> NodeC
 
 
 def _check_beginning(config: NodeConfig, path: Path) -> None:
-    """Raises ConfigurationInvalid where nothing says that a cluster begins, or with too many nodes. An empty directory that
-    began a cluster of its own, instead of joining the one that it was meant for, would look like lost data.
+    """Raise ConfigurationInvalid unless the configuration explicitly creates a cluster, with an allowed number of nodes.
+
+    If an empty directory silently created its own cluster instead of joining the intended one, that would look like data loss.
     """
     listed = len(config.initial_nodes)
     if listed > BOOTSTRAP_NODES_MAX:
@@ -252,7 +257,7 @@ def _check_beginning(config: NodeConfig, path: Path) -> None:
 
 
 def _check_initial_nodes(config: NodeConfig, cluster_file: ClusterFile) -> None:
-    """Raises WrongCluster for a list with other nodes. Other addresses of the same nodes are allowed."""
+    """Raise WrongCluster if `initial_nodes` lists different nodes than at bootstrap. Changed addresses are allowed."""
     listed = config.initial_nodes
     if not listed or cluster_id_of(listed) == cluster_file.cluster_id or not cluster_file.first:
         return
@@ -268,7 +273,7 @@ def _check_initial_nodes(config: NodeConfig, cluster_file: ClusterFile) -> None:
 
 
 def _with_listed_addresses(config: NodeConfig, cluster_file: ClusterFile) -> ClusterFile:
-    """For a cluster without a registry yet: look for its nodes where initial_nodes has them now."""
+    """Update the peer addresses from `initial_nodes`, for a cluster that has no node registry yet."""
     listed = {each.node_id: each for each in config.initial_nodes}
     return replace(cluster_file, peers=tuple(listed.get(each.node_id, each) for each in cluster_file.peers))
 
@@ -290,11 +295,13 @@ def _open(config: NodeConfig, cluster_file: ClusterFile, joined: bytes = b"") ->
 
 
 async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> Bootstrap:
-    """Make sure that the store has decisions to start from. Raises NodeRemoved if they say that this node was removed, and
-    StorageDamaged if its cluster is secure and its secrets are missing: as a plain node it would let everybody in.
+    """Ensure that the store has cluster metadata to start from.
 
-    A node that joined, and whose store had to start empty, asks another node for them again: nothing else tells it where
-    shards are.
+    A node that joined the cluster and whose store is empty fetches the metadata from a peer, because it has no other way to
+    locate shards.
+
+    Raises NodeRemoved if the metadata shows that this node was removed. Raises StorageDamaged if the cluster is secure and the
+    secrets are missing, because the node would otherwise run without authentication.
     """
     known = node_metadata.directory(opened.engine)
     metadata = read_metadata(known) if known is not None else ClusterMetadata()
@@ -330,7 +337,11 @@ async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> B
 
 @dataclass(frozen=True, slots=True)
 class JoinAnswer:
-    """What a node of the cluster answered. encoded: the decisions as they came. secrets: for a node that lacks them."""
+    """A cluster member's response to a node's introduction.
+
+    encoded: the cluster metadata as received.
+    secrets: the cluster secrets, if the introducing node needs them.
+    """
 
     cluster_id: bytes
     metadata: ClusterMetadata
@@ -339,11 +350,11 @@ class JoinAnswer:
 
 
 Introduce = Callable[[str, int], Awaitable[JoinAnswer]]
-"""Introduces this node to the one at (host, peer port). Raises as `introduce_to`."""
+"""Introduces this node to the node at (host, peer port). Raises like `introduce_to`."""
 
 
 async def _join(config: NodeConfig, path: Path, cluster_file: ClusterFile | None) -> Bootstrap:
-    """Join a cluster, or go on with a join that was interrupted. cluster_file: of the interrupted one."""
+    """Join a cluster, or resume an interrupted join. cluster_file: the file that the interrupted join wrote, if any."""
     if config.initial_nodes or config.init != "off":
         raise ConfigurationInvalid(
             "join and a new cluster (initial_nodes, --init) exclude each other: in an empty data_dir exactly one decides",
@@ -405,7 +416,7 @@ async def _ask(
 
 
 async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, source: random.Random) -> JoinAnswer:
-    """Ask one node after the other until one answers, with growing pauses. Raises the error of a node that refuses."""
+    """Try each address in turn, with exponential backoff, until a node responds. A rejection is raised."""
     wait_s = ASK_AGAIN_S_MIN
     rounds, last = 0, "it knows no address"
     while True:
@@ -433,8 +444,10 @@ async def introduce_to(
     shown: Shown | None = None,
     starting: bool = False,
 ) -> JoinAnswer:
-    """Introduce this node to another one. Raises Unavailable when it does not answer now, else the error with which it
-    refuses. shown: None in a plain cluster. starting: see `Introduction`.
+    """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
+
+    shown: the credentials to present, or None in a plain cluster.
+    starting: see `Introduction`.
     """
     introduction = introduction_of(config, cluster_id, store, wall_ms())
     introduction = msgspec.structs.replace(introduction, starting=starting)
@@ -446,7 +459,7 @@ async def introduce_to(
 
 
 def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms: int) -> Introduction:
-    """What a node sends about itself. cluster_id: empty for a node that joins. now_ms: its wall clock."""
+    """Build a node's introduction. cluster_id: empty for a joining node. now_ms: the node's wall clock."""
     return Introduction(
         PROTOCOL_VERSION_MIN,
         PROTOCOL_VERSION_MAX,
@@ -466,7 +479,7 @@ def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms:
 
 
 def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: bytes) -> JoinAnswer:
-    """The answer of the node at `address`. Raises as `introduce_to`."""
+    """Validate and decode the response from the node at `address`. Raises like `introduce_to`."""
     if answer.failure is not None:
         error = error_of(answer.failure)
         if error.retryable or (isinstance(error, ClockSkewed) and took_ms > SLOW_ANSWER_MS):
@@ -484,12 +497,12 @@ def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: b
 async def _ask_to_start(
     config: NodeConfig, path: Path, cluster_file: ClusterFile, credentials: Credentials | None
 ) -> Credentials | None:
-    """Ask other nodes whether this one, which belongs to a cluster, may start. Nobody has to answer.
+    """Ask peers whether this existing member may start. The start proceeds if none responds.
 
-    Returns what the node proves itself with: it gets the newest secrets if they were replaced while it was away. Somebody may
-    have stolen those that it has, and answer for another node. So it takes what most of the others say, and not the first.
+    Returns the node's credentials, updated if the secrets were rotated while it was offline. An attacker who stole the old
+    secrets could impersonate a peer, so the node trusts the majority rather than the first response.
 
-    Raises DirectoryInUse, IdentityFenced while a copy of the directory runs, NodeRemoved, and WrongCluster if `join` names a
+    Raises DirectoryInUse, IdentityFenced if a copy of the directory is running, NodeRemoved, or WrongCluster if `join` names a
     node of another cluster.
     """
     check_unused(path / STORE)
@@ -499,7 +512,7 @@ async def _ask_to_start(
     cluster_id, store = cluster_file.cluster_id, identity.store
     shown = credentials.shown(cluster_id, config.node_id) if credentials is not None else None
     named = [split_address(address) for address in config.join]
-    own = config.advertised_host, config.advertised_peer_port  # at another address that is registered for it, a copy may answer
+    own = config.advertised_host, config.advertised_peer_port  # a copy of this node may respond at its old registered address
     peers = [(each.host, each.peer_port) for each in cluster_file.peers if (each.host, each.peer_port) != own]
 
     async def accepts(host: str, port: int) -> JoinAnswer | None:
@@ -507,7 +520,7 @@ async def _ask_to_start(
             return await introduce_to(host, port, config, cluster_id, store, shown=shown, starting=True)
         except Unavailable as error:
             foreign = isinstance(error.__cause__, ssl.SSLCertVerificationError)
-            # Without earlier secrets, this node would know those of every node of its cluster.
+            # If the secrets were never rotated, this node can verify every member of its own cluster.
             if foreign and (host, port) in named and credentials is not None and not credentials.secrets.former:
                 raise WrongCluster(f"{error.message}; the data directory belongs to cluster {cluster_id.hex()}") from None
             _log.info("not asked whether this node may start: %(why)s", log_event("start_not_asked", why=error.message))
@@ -546,7 +559,7 @@ async def _ask_to_start(
 
 
 def most_agreed(answers: Sequence[JoinAnswer]) -> tuple[JoinAnswer, int]:
-    """What most nodes say about the secrets that count, and how many. If that is undecided, one that has newer ones to give."""
+    """Return a response that names the most commonly reported secrets, and its count. Ties favour one that carries secrets."""
     counts = Counter(each.metadata.access.secrets for each in answers)
     found = max(answers, key=lambda each: (counts[each.metadata.access.secrets], bool(each.secrets)))
     return found, counts[found.metadata.access.secrets]
@@ -556,28 +569,28 @@ def most_agreed(answers: Sequence[JoinAnswer]) -> tuple[JoinAnswer, int]:
 
 
 def as_initial_nodes(nodes: Nodes) -> tuple[InitialNode, ...]:
-    """The nodes that belong to the cluster, in the form of the list with which a cluster begins."""
+    """Convert the cluster's current members to the format of `initial_nodes`."""
     return tuple(
         InitialNode(each.node, each.host, each.client_port, each.peer_port, each.gossip_port) for each in nodes if each.belongs
     )
 
 
 def named_addresses(config: NodeConfig) -> PeerAddresses:
-    """Where other nodes may be reached, by `join` and `initial_nodes`."""
+    """Return the peer addresses from the settings `join` and `initial_nodes`."""
     listed = [(each.host, each.peer_port) for each in config.initial_nodes if each.node_id != config.node_id]
     return [split_address(address) for address in config.join] + listed
 
 
 def peer_addresses(cluster_file: ClusterFile, node: NodeId) -> PeerAddresses:
-    """Where the other nodes were reached last."""
+    """Return the last known addresses of the other nodes."""
     return [(each.host, each.peer_port) for each in cluster_file.peers if each.node_id != node]
 
 
 def save_peers(path: Path, cluster_file: ClusterFile, nodes: Nodes, own: InitialNode) -> ClusterFile:
-    """Write the nodes of the cluster to the file if they changed; returns what the file has then.
+    """Write the cluster's members to the cluster file if they have changed, and return the file's contents.
 
-    own: this node as it is configured. The registry may still have the place where it was before this start. But only the
-    registry may know the host of a node that listens on all addresses.
+    own: this node as configured, because the registry may still have its previous address. If the node listens on a wildcard
+    address, the host comes from the registry instead.
     """
     peers = as_initial_nodes(nodes)
     known = next((each.host for each in peers if each.node_id == own.node_id), own.host)
@@ -588,7 +601,7 @@ def save_peers(path: Path, cluster_file: ClusterFile, nodes: Nodes, own: Initial
     changed = replace(cluster_file, peers=peers)
     try:
         store_cluster_file(path, changed)
-    except OSError as error:  # a full disk must not end the node; the store has the registry too
+    except OSError as error:  # a full disk must not stop the node, and the store also has the registry
         _log.warning(
             "the addresses of the nodes are written with a later decision: %(why)s",
             log_event("peers_not_saved", why=error.strerror),

@@ -1,9 +1,9 @@
-"""The file CLUSTER in a data directory: how the cluster began, and which nodes it had last.
+"""The file CLUSTER in a data directory, which records the cluster's initial configuration and its last known members.
 
-With it a restart needs neither the list of initial nodes nor an address to join, also when the store was damaged and starts
-empty. A node uses it until it has the registry of the cluster, which is newer.
+It lets a node restart without `initial_nodes` or a join address, even if a corrupt store was replaced by an empty one. The node
+uses it only until it has the cluster's node registry, which is more recent.
 
-Invariant: the file is written before the node sends anything, and never names another cluster later.
+Invariant: the file is written before the node sends anything, and its cluster ID never changes.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ CLUSTER_FILE = "CLUSTER"
 
 @dataclass(frozen=True, slots=True)
 class ClusterFile:
-    """first: the nodes with which the cluster began; empty in the directory of a node that joined later. peers: the nodes of
-    the cluster when this was written, this one included.
+    """The contents of the file CLUSTER: a cluster's identity, initial configuration and last known members.
+
+    first: the cluster's initial nodes; empty on a node that joined later.
+    peers: the members when the file was written, including this node.
     """
 
     cluster_id: bytes
@@ -33,7 +35,7 @@ class ClusterFile:
 
 
 def load_cluster_file(path: Path) -> ClusterFile | None:
-    """The file in the data directory `path`; None if there is none. Raises StorageDamaged."""
+    """Read the cluster file in the data directory `path`, or return None if there is none. Raises StorageDamaged."""
     try:
         found = json.loads((path / CLUSTER_FILE).read_text())
         return ClusterFile(
@@ -50,7 +52,7 @@ def load_cluster_file(path: Path) -> ClusterFile | None:
 
 
 def store_cluster_file(path: Path, cluster_file: ClusterFile) -> None:
-    """Write it durably."""
+    """Write the cluster file durably."""
     values = {
         "cluster_id": cluster_file.cluster_id.hex(),
         "first": [str(each) for each in cluster_file.first],

@@ -1,9 +1,9 @@
-"""Keeps two processes with copies of one data directory from being the same node, as when a virtual machine was cloned.
+"""Prevents two copies of one data directory, as in a cloned virtual machine, from running as the same node.
 
-Both would vote and acknowledge under one name, and the copy has forgotten what the original did since. So a node that starts
-asks its peers first. They tell it to end if a process of that name is connected and goes on sending heartbeats.
+Both would vote and acknowledge under one name, and the copy is missing everything that the original has done since. A starting
+node therefore checks with its peers, which reject it if a process with that name is connected and still sending heartbeats.
 
-Two copies that start at the same moment pass this. Their peers tell them apart by `Hello.process`, and refuse the later one.
+Two copies that start simultaneously pass this check. Their peers distinguish them by `Hello.process`, and reject the later one.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from cluster.ids import NodeId
 LOOK_S: Final = 0.05
 LOOKS_MAX: Final = 30
 HEARD_MIN: Final = 3
-"""A process that has ended can seem to be heard once more, when this node did not run for a moment."""
+"""More than one heartbeat is required, because after a pause this node can still read one from a process that has exited."""
 
 
 def process_id(wall_ms: int) -> str:
-    """Names a process for `Hello.process`. wall_ms: when it began, Unix milliseconds."""
+    """Return a unique process ID for `Hello.process`. wall_ms: the start time, in Unix milliseconds."""
     return f"{wall_ms:013}-{os.urandom(8).hex()}"
 
 
 async def check_not_running(core: NodeCore, node: NodeId) -> None:
-    """Raise IdentityFenced if a process of `node` runs. It takes a moment to tell one that runs from one that just ended."""
+    """Raise IdentityFenced if `node` is running. This waits briefly to rule out a process that has just exited."""
     if node == core.node:
         raise _running(node)
     heard, heard_ms = 0, core.liveness.heard_ms(node)
@@ -52,7 +52,7 @@ def _running(node: NodeId) -> IdentityFenced:
 
 
 def replaced(node: NodeId, peer: NodeId) -> IdentityFenced:
-    """The error with which a process ends that `peer` refuses, because another process has its name."""
+    """Return the fatal error for a process that `peer` rejects because another process has its name."""
     return IdentityFenced(
         f"for {peer} another process is node {node}: this data directory was copied, restored from an older state or emptied. "
         f"If {node} runs nowhere else, start it again; else start this one under a new name with an empty directory",

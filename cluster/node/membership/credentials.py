@@ -1,14 +1,14 @@
-"""The secrets with which a node of a secure cluster proves itself, and where a new node gets them:
+"""The credentials with which a node of a secure cluster authenticates. A new node gets the secrets from one of:
 
-    secrets_file   the same file on all nodes of a new cluster, or on a node that joins one, or comes back to it
-    --init         makes new ones, if other machines can reach the node, or with --secure
-    invitation     the cluster sends them, once it has registered the node
+    secrets_file   a file shared by all nodes of a new cluster, or given to a node that joins or rejoins
+    --init         generates new secrets, if other machines can reach the node or --secure is given
+    invitation     the cluster sends the secrets after it has registered the node
 
-If they are replaced, nodes give each other the new ones: see `shared_secrets`.
+After a rotation, nodes distribute the new secrets to each other; see `shared_secrets`.
 
-A directory that began without secrets stays without. Only nodes of secure clusters import this module.
+A directory that was created without secrets stays plain. Only nodes of secure clusters import this module.
 
-Invariant: the secrets are durable before the directory knows its cluster, so an interrupted start never goes on without them.
+Invariant: the secrets are durable before the cluster ID is, so an interrupted start never resumes without them.
 """
 
 from __future__ import annotations
@@ -36,33 +36,36 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """secrets: those of the cluster. key: this node's own."""
+    """A node's credentials in a secure cluster: the shared cluster secrets and the node's own private key."""
 
     secrets: Secrets
     key: ec.EllipticCurvePrivateKey = field(repr=False)
 
     def contexts(self, cluster_id: bytes, node: str, *, former: bool = True) -> PeerContexts:
-        """TLS with a certificate of this node. It is signed when it is needed, so none expires while a machine is off.
+        """Create TLS contexts for this node. Its certificate is signed on demand, so it cannot expire while the machine is off.
 
-        cluster_id: empty for a node that joins and does not know it yet. former: also for nodes that have older secrets.
+        cluster_id: empty for a joining node that does not know it yet.
+        former: whether to also trust nodes with older secrets.
         """
         own = self.secrets.sign_node(cluster_id.hex(), node, self.key)
         older = b"".join(each.authority for each in self.secrets.former) if former else b""
         return peer_contexts(own, self.secrets.authority.certificate_pem, older)
 
     def shown(self, cluster_id: bytes, node: str) -> Shown:
-        """What the node shows when it introduces itself before it knows the keys of the others."""
+        """Return the credentials for an introduction, for use before the node knows its peers' keys."""
         tls = self.contexts(cluster_id, node, former=False).dialling
         return Shown(tls, key_fingerprint(self.key).hex(), secrets=self.secrets.number)
 
     def renewed(self, path: Path, answer: JoinAnswer) -> Credentials:
-        """With the secrets that another node has sent, if it has. See `with_newer`."""
+        """Return these credentials updated with the secrets in a peer's response, if any; see `with_newer`."""
         secrets = read_newer(answer.secrets, answer.metadata.access.secrets) if answer.secrets else None
         return self if secrets is None else self.with_newer(path, secrets)
 
     def with_newer(self, path: Path, secrets: Secrets) -> Credentials:
-        """With these secrets, which are in the data directory `path` then. Without room there the node starts with its old
-        ones, and asks for the new ones later. If the old ones may be stolen, it must not: then this raises OSError.
+        """Store newer secrets in the data directory `path`, and return credentials that use them.
+
+        If the disk is full, the node starts with its old secrets and requests the new ones later. If the old ones may have been
+        stolen, this raises OSError instead.
         """
         try:
             SecretsFolder(path).store(secrets)
@@ -79,7 +82,7 @@ class Credentials:
 
 
 def read_newer(text: str, wanted: SecretsInForce) -> Secrets | None:
-    """The secrets that another node has sent; None if they are not the wanted ones. That node may be behind, too."""
+    """Decode secrets from a peer, or return None if they are not the wanted ones, as happens when the peer is also behind."""
     try:
         secrets = Secrets.decode(text, "what another node has sent")
     except ConfigurationInvalid as error:
@@ -89,15 +92,17 @@ def read_newer(text: str, wanted: SecretsInForce) -> Secrets | None:
 
 
 def load_credentials(path: Path) -> Credentials | None:
-    """Those in the data directory `path`; None if its cluster is plain. Raises StorageDamaged."""
+    """Load the credentials in the data directory `path`, or return None in a plain cluster. Raises StorageDamaged."""
     folder = SecretsFolder(path)
     secrets = folder.load()
     return Credentials(secrets, folder.node_key()) if secrets is not None else None
 
 
 def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
-    """Those in the data directory `path`, with the secrets of its `secrets_file` if these have replaced its own while the node
-    was away. So it need not ask anybody who may have stolen the old ones. Raises StorageDamaged.
+    """Load the credentials in `path`, preferring the secrets in `secrets_file` if they supersede the stored ones.
+
+    A node that missed a rotation then need not contact a peer, which an attacker with the old secrets could impersonate. Raises
+    StorageDamaged.
     """
     found = load_credentials(path)
     if found is None or not config.secrets_file:
@@ -107,7 +112,7 @@ def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
     except ConfigurationInvalid as error:
         _log.info("this node goes on with the secrets that it has: %(why)s", log_event("secrets_kept", why=error.message))
         return found
-    # If no other node got its own secrets, the newer ones were made from those before them.
+    # If this node's secrets never reached a peer, the newer ones descend from their predecessors instead.
     own = {found.secrets.authority.certificate_pem, *(each.authority for each in found.secrets.former)}
     if secrets.number <= found.secrets.number or own.isdisjoint(each.authority for each in secrets.former):
         return found
@@ -121,10 +126,10 @@ def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
 
 
 def first_credentials(config: NodeConfig, path: Path) -> Credentials:
-    """Those of a node that has no cluster yet: from its `secrets_file`, else new ones for a new cluster. Raises
-    ConfigurationInvalid.
+    """Return the credentials of a node without a cluster: from `secrets_file`, or newly generated for a new cluster.
 
-    The file counts more than what an earlier start has stored: a cluster may have refused that.
+    The file takes precedence over secrets stored by an earlier start, which the cluster may have rejected. Raises
+    ConfigurationInvalid.
     """
     found = load_credentials(path)
     if config.secrets_file:
@@ -157,23 +162,26 @@ def _read_secrets(file: str) -> Secrets:
 
 
 def read_invitation(given: str) -> Invitation:
-    """Read the setting `invitation`: what `moot node invite` printed, or a file that has it. Raises ConfigurationInvalid."""
+    """Parse the setting `invitation`: the output of `moot node invite`, or a file containing it.
+
+    Raises ConfigurationInvalid.
+    """
     try:
-        text = text_of(Path(given).read_bytes())  # first, because a file may be named like an invitation
+        text = text_of(Path(given).read_bytes())  # tried first, because a file name can look like an invitation
     except (OSError, ValueError):
         if "moot-invitation-" not in given:
             raise ConfigurationInvalid(
                 "the invitation is neither what `moot node invite` prints nor a file that has it", field="invitation"
-            ) from None  # it may be a part of one, so it is not shown
+            ) from None  # the value may be part of an invitation, so do not reveal it
         text = given
     return Invitation.parse(text)
 
 
 def introduce_with_invitation(config: NodeConfig, path: Path, store: bytes) -> Introduce:
-    """Introduces a new node, which then has the secrets of the cluster in its directory. Raises ConfigurationInvalid.
+    """Return a function that introduces a new node with its invitation, and stores the secrets that it receives.
 
-    It asks for the certificate of the cluster's authority first, and shows the invitation only to a node that proves itself by
-    that, so a false node learns nothing.
+    It first fetches the cluster's CA certificate, and presents the invitation only to a node that this CA authenticates, so an
+    impostor learns nothing. Raises ConfigurationInvalid.
     """
     invitation, folder = read_invitation(config.invitation), SecretsFolder(path)
     key = key_fingerprint(folder.node_key()).hex()
@@ -192,7 +200,7 @@ def introduce_with_invitation(config: NodeConfig, path: Path, store: bytes) -> I
 
 
 def _check_authority(certificate: bytes, invitation: Invitation, where: str) -> None:
-    """Raises InvitationInvalid."""
+    """Raise InvitationInvalid unless the CA certificate matches the fingerprint in the invitation."""
     try:
         found = certificate_fingerprint(certificate)
     except ValueError:

@@ -1,20 +1,21 @@
-"""Opens a node's data directory. A store that is damaged as a whole is replaced by an empty one.
+"""Opens a node's data directory, and replaces a corrupt store with an empty one.
 
-    store/          everything that the node stores
-    store/CORRUPT   damage in a table file has ended the node: the next start replaces the store, if others have copies
-    IDENTITY        the node and its boot generation: a copy outside the store, written at each boot before anything is sent
-    CLUSTER         how the cluster began and which nodes it had last: see `cluster.node.membership.cluster_file`
-    power.json      whether the machine went down while the node ran: see `cluster.node.power_loss`
-    secrets/        in a secure cluster, what the node proves itself with: see `cluster.security.secrets`
-    store.damaged/  the damaged store that was replaced; kept for people, at most one
+    store/          the node's database
+    store/CORRUPT   marks corruption in a table file; the next start replaces the store if other nodes have replicas
+    IDENTITY        a copy of the node's identity and boot generation, written at each boot before anything is sent
+    CLUSTER         the initial configuration and last known members; see `cluster.node.membership.cluster_file`
+    power.json      the state for detecting power loss; see `cluster.node.power_loss`
+    secrets/        the node's credentials in a secure cluster; see `cluster.security.secrets`
+    store.damaged/  the corrupt store that was replaced, kept for inspection; there is at most one
 
-One write-ahead log serves all shards, votes included. So damage to it is damage to every replica of the node, and none of them
-may vote or acknowledge again. But IDENTITY still has the directory's id and boot generation. So the node starts with an empty
-store that is marked blank, and its peers give it new replicas (`cluster.core.replicas.lost_logs`). A directory that was wiped
-has no IDENTITY either: it is a new one, and peers refuse it under the old name.
+All shards share one write-ahead log, which includes their votes. Corruption in it therefore affects every replica on the node,
+and none of them may vote or acknowledge again. IDENTITY still has the directory's ID and boot generation, so the node starts
+with an empty store that is marked blank, and its peers give it new replicas (`cluster.core.replicas.lost_logs`). A wiped
+directory has no IDENTITY either, so it counts as new, and peers reject it under the old name.
 
-Invariant: a boot generation is in IDENTITY before its process sends anything, so it is never used twice. A damaged store is set
-aside before the empty one is made. A crash in between is recognised, and the empty store is made again.
+Invariants:
+- A boot generation is written to IDENTITY before its process sends anything, so it is never reused.
+- A corrupt store is moved aside before the empty one is created. After a crash in between, the next start creates it.
 """
 
 from __future__ import annotations
@@ -62,14 +63,17 @@ NAMES = (
     "suspects.json",
     "*.draft",
 )
-"""All that a node has in its directory."""
+"""All entries that a node creates in its data directory."""
 _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class DirectoryIdentity:
-    """The file IDENTITY. cluster_id: empty until the node has joined a cluster. store: the random id by which peers know this
-    directory. boot_generation: 0 until the first boot in a cluster.
+    """The identity of a data directory, as stored in the file IDENTITY.
+
+    cluster_id: empty until the node has joined a cluster.
+    store: the random ID by which peers identify this directory.
+    boot_generation: 0 until the first boot in a cluster.
     """
 
     cluster_id: bytes
@@ -81,12 +85,14 @@ class DirectoryIdentity:
 def open_directory(
     path: Path, settings: RocksSettings, cluster_id: bytes, node: NodeId, *, replaceable: bool, joined: bytes = b""
 ) -> tuple[RocksEngine, NodeIdentity]:
-    """Open a node's directory and count one more boot, durably.
+    """Open a node's data directory, and durably increment its boot generation.
 
-    replaceable: whether other nodes have copies of what is lost here. Only then a damaged store is set aside and replaced by an
-    empty one, and one that is gone may begin empty. joined: the decisions of the cluster, for a node that has just joined it.
-    Raises StorageDamaged when the store cannot be replaced or an earlier damaged one is still there, and what RocksEngine.open
-    and begin_boot raise. The directory is then as it was.
+    replaceable: whether other nodes have replicas of this node's data. Only then may a corrupt or missing store be replaced by
+    an empty one.
+    joined: the cluster metadata, for a node that has just joined.
+
+    Raises StorageDamaged if the store cannot be replaced or an earlier corrupt store is still present, and propagates errors
+    from `RocksEngine.open` and `begin_boot`. The directory is then unchanged.
     """
     keep_private(path, NAMES)
     known = _own_identity(path, cluster_id, node)
@@ -94,7 +100,7 @@ def open_directory(
         _check_present(path / STORE)
     replaceable = replaceable and known is not None
     if not replaceable:
-        (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # what can still be read is all there is
+        (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # whatever is still readable is the only copy
     try:
         engine = _open(path, settings, node)
     except StorageDamaged as error:
@@ -121,19 +127,20 @@ def open_directory(
 
 
 def note_failure(path: Path, error: BaseException) -> None:
-    """An error ends the node. If the storage engine has found damage, note that for the next start.
+    """Mark the store as corrupt for the next start, if the fatal error is corruption that the storage engine detected.
 
-    A store with a damaged block opens, and the node would end at that block again and again. To delete the keys does not help:
-    a compaction reads them, and the engine takes no writes once one has failed.
+    A store with a corrupt block still opens, so the node would otherwise crash on that block repeatedly. Deleting the keys does
+    not help: compaction still reads them, and the engine rejects writes after a failed compaction.
     """
     if isinstance(error, StorageDamaged) and "engine" in error.details:
-        with suppress(OSError):  # then the damage is found once more
+        with suppress(OSError):  # without the marker, the corruption is detected again
             replace_file(path / STORE / CORRUPT_FILE, error.message.encode())
 
 
 def identity_for_joining(path: Path, node: NodeId) -> DirectoryIdentity:
-    """The identity with which an empty directory asks to join. It is durable before the node asks, so a node that asks again
-    after a crash is the same one. Raises WrongCluster for a directory of another node.
+    """Return the identity with which an empty directory joins. Raises WrongCluster if the directory belongs to another node.
+
+    The identity is durable before the request is sent, so a retry after a crash comes from the same node.
     """
     keep_private(path, NAMES)
     found = load_directory_identity(path)
@@ -146,13 +153,13 @@ def identity_for_joining(path: Path, node: NodeId) -> DirectoryIdentity:
 
 
 def claim(path: Path, identity: DirectoryIdentity, cluster_id: bytes) -> None:
-    """Write durably that the directory belongs to this cluster."""
+    """Durably record that the directory belongs to this cluster."""
     assert not identity.boot_generation, "it has not belonged to a cluster yet"
     _store_directory_identity(path, DirectoryIdentity(cluster_id, identity.node_id, identity.store, 0))
 
 
 def _check_present(store: Path) -> None:
-    """Raises StorageDamaged if the store of a node that ran before is gone."""
+    """Raise StorageDamaged if the store of a node that has run before is missing."""
     if not store.exists() or not any(store.iterdir()):
         raise StorageDamaged(f"{store} is gone, and too few other nodes have copies of what it held", path=str(store))
 
@@ -165,8 +172,10 @@ def _open_engine(path: Path, settings: RocksSettings) -> RocksEngine:
 
 
 def _open(path: Path, settings: RocksSettings, node: NodeId) -> RocksEngine:
-    """Raises StorageDamaged also when the node's own metadata cannot be read, and after `note_failure` if other nodes have
-    copies of all shards.
+    """Open and verify the store.
+
+    Also raises StorageDamaged if the node's own metadata is unreadable, or if `note_failure` marked the store and other nodes
+    have replicas of all its shards.
     """
     noted = path / STORE / CORRUPT_FILE
     engine = _open_engine(path, settings)
@@ -175,7 +184,7 @@ def _open(path: Path, settings: RocksSettings, node: NodeId) -> RocksEngine:
         if noted.exists():
             if not _has_only_copy(engine, node):
                 raise StorageDamaged(noted.read_text("utf-8", errors="replace"), path=str(noted))
-            noted.unlink()  # one wrong block must not cost all documents of a shard
+            noted.unlink()  # one corrupt block must not cause the loss of a whole shard
     except BaseException:
         engine.close()
         raise
@@ -183,7 +192,7 @@ def _open(path: Path, settings: RocksSettings, node: NodeId) -> RocksEngine:
 
 
 def _has_only_copy(engine: RocksEngine, node: NodeId) -> bool:
-    """Whether this node is the only voter of a shard, by the decisions that it has stored."""
+    """Whether this node is the only voter of any shard, according to its stored metadata."""
     known = node_metadata.directory(engine)
     shard_map = None if known is None else read_metadata(known).shard_map
     return shard_map is not None and any({place.node for place in each.replicas} == {node} for each in shard_map.shards)
@@ -199,13 +208,13 @@ def _set_aside(path: Path, error: StorageDamaged) -> None:
         log_event("storage_damaged", path=path / STORE, moved_to=DAMAGED, why=error.message),
     )
     (path / STORE / RESERVE_FILE).unlink(missing_ok=True)
-    (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # people may need what can be read, and move the store back
+    (path / STORE / CORRUPT_FILE).unlink(missing_ok=True)  # an operator may move the store back to salvage data
     (path / STORE).rename(path / DAMAGED)
     sync_directory(path)
 
 
 def load_directory_identity(path: Path) -> DirectoryIdentity | None:
-    """The file IDENTITY, of whichever node and cluster; None if it is missing or cannot be read."""
+    """Read the file IDENTITY without checking its owner. Returns None if it is missing or invalid."""
     try:
         found = json.loads((path / IDENTITY_FILE).read_text())
         return DirectoryIdentity(
@@ -219,7 +228,7 @@ def load_directory_identity(path: Path) -> DirectoryIdentity | None:
 
 
 def _own_identity(path: Path, cluster_id: bytes, node: NodeId) -> DirectoryIdentity | None:
-    """The file IDENTITY if it is of this node and cluster. A directory of another one is refused by `begin_boot`."""
+    """Read the file IDENTITY if it belongs to this node and cluster. `begin_boot` rejects foreign directories."""
     found = load_directory_identity(path)
     return found if found is not None and (found.cluster_id, found.node_id) == (cluster_id, node) else None
 

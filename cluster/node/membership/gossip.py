@@ -1,7 +1,8 @@
-"""Gossip of a node: connects the gossip core with the other layers.
+"""Connects the gossip protocol to the rest of the node.
 
-The core is told of stalls of the event loop, of peers that the data path reaches or loses, of this node's load, and of removed
-nodes. What comes out is an opinion about each node. It is shown to operators and used for placement, and never replaces a vote.
+The gossip core is notified of event loop stalls, peer reachability on the data path, this node's load, and removed nodes. It
+produces a local view of each node's liveness. That view is advisory: it informs operators and placement, and never replaces a
+Raft vote.
 """
 
 from __future__ import annotations
@@ -31,11 +32,11 @@ if TYPE_CHECKING:
     from cluster.security.sealing import Seal
 
 LOAD_EVERY_MS: Final = 5_000
-"""How often changed figures of load are gossiped. A new version of the shard map is gossiped at once."""
+"""How often changes in load are gossiped. A new shard map version is gossiped immediately."""
 CPU_STEP_PERMILLE: Final = 50
-"""Processor use is gossiped in multiples of this, so that small changes cause no messages."""
+"""CPU usage is gossiped in multiples of this, so that small changes cause no messages."""
 DATA_PATH_FRESH_MS: Final = 1_000
-"""The data path reaches a peer that was heard on it within this time."""
+"""A peer counts as reachable on the data path if a message from it arrived within this time."""
 _log = logging.getLogger(__name__)
 Row = dict[str, Any]
 
@@ -49,16 +50,18 @@ _LIVENESS: Final = {
 
 
 def is_full(load: Load) -> bool:
-    """Whether a node has less free disk than it needs to take commands. An unknown figure says nothing."""
+    """Whether a node has too little free disk space to accept commands. Returns False if that is unknown."""
     free, least = load.disk_free_mib, load.disk_free_mib_min
     return free is not None and least is not None and free < least
 
 
 class GossipLiveness:
-    """The liveness of every node that gossip has met, and since when, for the controller of placement.
+    """The placement controller's view of each node's liveness according to gossip, and of when it last changed.
 
-    DEAD and the return from it are taken from the published view, which waits for members that flap. Gossip alone moves no
-    replica: before one is rebuilt, the leader of its shard must not hear the node either. clock: the pump's, in milliseconds.
+    Transitions to and from DEAD come from the published view, which dampens flapping. Gossip alone never moves a replica:
+    before one is rebuilt, its shard's leader must also have lost contact with the node.
+
+    clock: the node core's clock, in milliseconds.
     """
 
     def __init__(self, gossip: Gossip, clock: Callable[[], float] = monotonic_ms) -> None:
@@ -67,7 +70,7 @@ class GossipLiveness:
         self._since_ms: dict[NodeId, tuple[Liveness, float]] = {}
 
     def update(self) -> None:
-        """Take over what gossip says now. Called when gossip reports a change."""
+        """Refresh from the current gossip state. Called when gossip reports a change."""
         now_ms = self._clock()
         for member in self._gossip.members():
             suspect = member.state is State.SUSPECT
@@ -82,11 +85,12 @@ class GossipLiveness:
 
 
 class NodeGossip:
-    """The gossip of one node.
+    """A node's gossip service, which combines the gossip core with its transport and inputs.
 
-    load: this node's load without the use of the processor, which is measured here. map_version: that of the shard map; asked
-    at every heartbeat, so it must be cheap. heard_ago_ms: for how long nothing was heard of a node on the data path; infinite
-    if never. seal: None in a plain cluster.
+    load: returns this node's load, except for CPU usage, which this class measures.
+    map_version: returns the shard map's version. It is called on every heartbeat, so it must be cheap.
+    heard_ago_ms: returns the time since the last message from a node on the data path, or infinity.
+    seal: the gossip cipher, or None in a plain cluster.
     """
 
     def __init__(
@@ -110,9 +114,9 @@ class NodeGossip:
         self._load_sent_ms = 0
         self._cpu = (time.monotonic(), time.process_time())
         self._data_paths: dict[NodeId, tuple[int, bool]] = {}
-        """For each peer the boot generation that was connected last, and whether it still is."""
+        """For each peer, the boot generation of its latest connection, and whether that is still open."""
         self._heard: set[NodeId] = set()
-        """Peers that the core believes to be reached by the data path."""
+        """The peers last reported to the gossip core as reachable on the data path."""
         self.core = Gossip(
             cluster_id=cluster_id,
             node=self.node,
@@ -138,11 +142,11 @@ class NodeGossip:
         )
 
     async def start(self) -> None:
-        """Raises OSError if the gossip port is taken."""
+        """Start gossiping. Raises OSError if the gossip port is in use."""
         await self.transport.start()
 
     async def stop(self) -> None:
-        """Tell the others that this node leaves, then close."""
+        """Announce that this node is leaving, and close the transport."""
         await self.transport.leave()
         await self.transport.stop()
 
@@ -150,24 +154,24 @@ class NodeGossip:
         return tuple((each.host, each.gossip_port) for each in nodes if each.node_id != self.node)
 
     def full_nodes(self) -> frozenset[NodeId]:
-        """The nodes that take no commands for lack of room on their disks, by their own figures."""
+        """Return the nodes that report too little free disk space to accept commands."""
         loads = [self.core.own_load, *(member.load for member in self.core.members())]
         return frozenset(load.node for load in loads if load is not None and is_full(load))
 
     # -- events of other layers --------------------------------------------------------------------------------------
 
     def look_for(self, nodes: tuple[InitialNode, ...]) -> None:
-        """The nodes of the cluster have new addresses."""
+        """Use the addresses of these nodes as the gossip seeds."""
         self.transport.set_seeds(self._endpoints(nodes))
 
     def on_heartbeats(self) -> None:
-        """A round of heartbeats was sent. Gossip does its work at the same moments, so that an idle process wakes up less."""
+        """Do the periodic gossip work. It runs with each round of heartbeats, so that an idle process wakes up less often."""
         self._update_data_paths()
         self.transport.awake()
         self._update_load(clock_ms())
 
     def on_stall(self, duration_ms: float) -> None:
-        """The event loop was blocked for this long."""
+        """Report that the event loop was blocked for this long."""
         self.transport.step(Stalled(int(duration_ms)))
 
     def on_connected(self, node: NodeId, generation: int) -> None:
@@ -180,11 +184,11 @@ class NodeGossip:
         self.transport.step(DataPath(node, generation, False))
 
     def remove(self, nodes: list[NodeId], members_epoch: int) -> None:
-        """These nodes were removed from the cluster. members_epoch: of the registry that says so."""
+        """Report that these nodes were removed from the cluster. members_epoch: the registry epoch that shows the removal."""
         self.transport.remove(nodes, members_epoch)
 
     def _data_path(self, node: NodeId) -> tuple[int, bool] | None:
-        """The peer's boot generation, and whether the data path reaches it; None for a peer that was never connected."""
+        """Return the peer's boot generation and whether it is reachable on the data path, or None if it never connected."""
         known = self._data_paths.get(node)
         if known is None:
             return None
@@ -192,7 +196,7 @@ class NodeGossip:
         return generation, connected and self._heard_ago_ms(node) < DATA_PATH_FRESH_MS
 
     def _update_data_paths(self) -> None:
-        """The core relies on the data path for peers that it reaches, so it is told when that changes."""
+        """Report changes in data path reachability to the gossip core, which relies on it as evidence of liveness."""
         for node in list(self._data_paths):
             generation, heard = self._data_path(node) or (0, False)
             if heard != (node in self._heard):
@@ -250,7 +254,7 @@ class NodeGossip:
     # -- for operators -----------------------------------------------------------------------------------------------
 
     def explain(self, node: NodeId) -> Row:
-        """AdminService.ExplainNode: the opinion of `node` held here, and the events behind it. Raises UnknownNode."""
+        """AdminService.ExplainNode: return this node's view of `node`, and the events that led to it. Raises UnknownNode."""
         core, now_ms = self.core, clock_ms()
         row: Row = {
             "observer": self.node,

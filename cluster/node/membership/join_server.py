@@ -1,14 +1,15 @@
-"""Answers nodes that introduce themselves: registers them, and sends them what the cluster decided.
+"""Handles introductions from joining and restarting nodes: registers them, and sends them the cluster metadata.
 
-Every node of the cluster does this, also one that leads nothing: registering is a message to the system document. The request
-is checked here first, to refuse with a precise error, and again by the system document, which tells two nodes apart that join
-under one name at the same time.
+Any member can do this, because a registration is a message to the system document. The request is validated here to produce a
+precise error, and again by the system document, which arbitrates between nodes that join concurrently under one name.
 
-In a secure cluster a node either shows a certificate, which proves that it has the secrets, or it comes with an invitation.
-Then it gets the secrets, after the system document has used the invitation up in the decision that registers the node. A
-registered node whose secrets were replaced while it was away gets the new ones.
+In a secure cluster, a node presents either a certificate, which proves that it has the secrets, or an invitation. An invited
+node receives the secrets after the system document has consumed the invitation and registered the node in one command. A
+registered node that missed a rotation receives the new secrets.
 
-Invariants: a refusal changes nothing, on either side. Secrets are sent only to registered nodes, see also `shared_secrets`.
+Invariants:
+- A rejection changes nothing on either side.
+- Secrets are sent only to registered nodes; see also `shared_secrets`.
 """
 
 from __future__ import annotations
@@ -55,32 +56,32 @@ if TYPE_CHECKING:
     from cluster.security.certificates import Proof
 
 ACCESS_PROTOCOL_VERSION = 2
-"""From this protocol version on, nodes know the channels `join` and `access` of the system document."""
+"""The first protocol version that supports the system document's channels `join` and `access`."""
 BUNDLE_PROTOCOL_VERSIONS = {1: 1, 2: 2, 3: 3, 4: 4}
-"""By the format of a bundle: from this protocol version on, nodes run its code."""
+"""For each bundle format, the first protocol version that can run it."""
 INVITATION_LOOK_S = 0.05
 INVITATION_LOOKS = 20
 KEY_DIGITS = 64
 NAME_LOGGED_MAX = 64
 SKEW_MS_MAX = 2_000
-"""The clock of a new node may be off by this much. Documents get their time from their leader, and any node may lead."""
+"""The maximum clock skew of a new node. Documents take their time from the leader, and any node can become one."""
 _log = logging.getLogger(__name__)
 
 
 def wall_ms() -> int:
-    """Unix milliseconds."""
+    """Return the wall-clock time in Unix milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 def initial_registration(listed: InitialNode) -> RegisteredNode:
-    """The registry's entry for a node of the list with which a cluster begins."""
+    """Return the registry entry for one of the cluster's initial nodes."""
     return RegisteredNode(
         listed.node_id, Standing.ACTIVE, b"", listed.host, listed.peer_port, listed.gossip_port, listed.client_port
     )
 
 
 def register_message(node: RegisteredNode) -> dict[str, object]:
-    """The message to the system document that registers a node."""
+    """Return the message to the system document that registers a node."""
     return {
         "do": "register",
         "node": node.node,
@@ -95,9 +96,7 @@ def register_message(node: RegisteredNode) -> dict[str, object]:
 
 
 def required_version(metadata: ClusterMetadata) -> int:
-    """The protocol version that every node must speak: older ones do not understand decisions about access, or run no code of
-    a newer format.
-    """
+    """Return the minimum protocol version of all nodes. Older ones cannot read the metadata or run the deployed code."""
     return max(
         ACCESS_PROTOCOL_VERSION if metadata.upgraded else PROTOCOL_VERSION_MIN,
         BUNDLE_PROTOCOL_VERSIONS[metadata.bundle_format],
@@ -106,9 +105,13 @@ def required_version(metadata: ClusterMetadata) -> int:
 
 
 class JoinServer:
-    """clock_ms: Unix milliseconds. on_new_address: called with a registered node that has another address now, before that is
-    decided: without a leader nothing is, and there may be none because nodes do not find each other. versions: the protocol
-    version of each connected peer. secrets: None in a plain cluster.
+    """The server that handles introductions from joining and restarting nodes, and registers them with the cluster.
+
+    clock_ms: returns the time in Unix milliseconds.
+    on_new_address: called when a registered node has a new address, before that change is committed. A commit needs a leader,
+    and there may be none until the nodes find each other.
+    versions: returns the protocol version of each connected peer.
+    secrets: None in a plain cluster.
     """
 
     def __init__(
@@ -130,8 +133,9 @@ class JoinServer:
         self._secrets = secrets
 
     async def answer(self, introduction: Introduction, proof: Proof | None = None) -> Introduced:
-        """The answer to an introduction: decisions of the cluster, or why the node is refused. proof: what the certificate of
-        the node proves, if it has one.
+        """Respond to an introduction with the cluster metadata or a rejection.
+
+        proof: the identity from the node's certificate, if it presented one.
         """
         try:
             secrets = self._secrets
@@ -160,7 +164,7 @@ class JoinServer:
             if self._secrets is not None and not error.retryable:
                 _audit(introduction, error.reason)
             return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(error))
-        except Exception as error:  # a node of another release may send what this one does not accept
+        except Exception as error:  # a node of another release may send a request that this one cannot handle
             _log.exception(
                 "an introduction of %(peer)s failed", log_event("introduction_failed", peer=_printable(introduction.node))
             )
@@ -168,10 +172,11 @@ class JoinServer:
             return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(failed))
 
     async def register(self, node: dict[str, object], access: NodeAccess, invitation: str = "") -> dict[str, Any]:
-        """Send a registration to the system document, and return its answer. Raises ClusterError.
+        """Send a registration to the system document, and return its response. Raises ClusterError.
 
-        node: from `register_message`. access: what only releases from 0.2 on can register; a plain cluster leaves it out while
-        it has nodes of older ones. invitation: the digest of the one that is used up by this.
+        node: the result of `register_message`.
+        access: the fields that require release 0.2 or later. A plain cluster omits them while it has older nodes.
+        invitation: the digest of the invitation that this registration consumes.
         """
         if self._secrets is None and (access == self._access_of(access.node) or self._has_old_nodes()):
             return await self._system_document.send("node", node)
@@ -184,19 +189,21 @@ class JoinServer:
         return self._core.metadata.current.access.node(node) or NodeAccess(NodeId(node))
 
     def _has_old_nodes(self) -> bool:
-        """Whether a node of the cluster may not know the channel `join`. Once that was used, they all do."""
+        """Whether any member may not support the channel `join`. Once the channel has been used, all members support it."""
         metadata, versions = self._core.metadata.current, self._versions()
         others = [each.node for each in metadata.nodes if each.belongs and each.node != self._core.node]
         return metadata.access == NO_ACCESS and any(versions.get(node, 0) < ACCESS_PROTOCOL_VERSION for node in others)
 
     def _given(self, introduction: Introduction, secrets: SharedSecrets, *, invited: bool) -> str:
-        """The secrets for a node that was let in and has none, or older ones; empty if it needs none."""
+        """Return the secrets for an admitted node that has none or outdated ones, and otherwise an empty string."""
         lacks = invited or introduction.secrets < secrets.number
         return secrets.text if lacks and may_give(secrets, self._core.metadata.current.access) else ""
 
     async def _check_proof(self, introduction: Introduction, proof: Proof | None, secrets: SharedSecrets) -> str:
-        """Check that a node has the secrets of the cluster and its own key, or else an invitation. Returns the digest of
-        that invitation. Raises InvitationInvalid, IdentityFenced or NodeRemoved, and Unavailable if another node can tell.
+        """Authenticate a node by its certificate and key, or by an invitation, in which case return the invitation's digest.
+
+        Raises InvitationInvalid, IdentityFenced or NodeRemoved, or Unavailable if this node's own secrets are too old to
+        decide.
         """
         if proof is None or not proof.is_node:
             if introduction.starting or len(introduction.key) != KEY_DIGITS:
@@ -223,8 +230,8 @@ class JoinServer:
         )
 
     async def _check_invitation(self, secret: str, directory: bytes, authority: bytes) -> str:
-        """Refuse strangers here, so that they cannot fill the log of the system document."""
-        from cluster.security.invitation import Invitation  # a plain node does without it
+        """Validate an invitation locally, so that unauthenticated clients cannot fill the system document's log."""
+        from cluster.security.invitation import Invitation  # not needed in a plain cluster
 
         try:
             digest = Invitation(authority, bytes.fromhex(secret)).digest
@@ -235,13 +242,13 @@ class JoinServer:
             found = next((each for each in known if each.secret.hex() == digest), None)
             if found is not None and found.admits(directory, self._core.cluster_time.read(self._core.now_ms)):
                 return digest
-            await asyncio.sleep(INVITATION_LOOK_S)  # another node may just have made it
+            await asyncio.sleep(INVITATION_LOOK_S)  # another node may have just created it
         raise InvitationInvalid(
             "this cluster is secure, and the node came without a valid invitation: make a new one with `moot node invite`"
         )
 
     async def _register(self, introduction: Introduction, invitation: str) -> bool:
-        """Register the node unless the registry has it as it is. Returns whether it was registered. Raises ClusterError."""
+        """Register the node unless its entry is already current, and return whether it was registered. Raises ClusterError."""
         self._check_release_and_cluster(introduction)
         newcomer = _node_of(introduction, self._clock_ms())
         nodes = self._core.metadata.current.nodes
@@ -265,7 +272,8 @@ class JoinServer:
         try:
             answer = await self.register(register_message(newcomer), access, invitation)
         except HandlerRefused as refused:
-            # Another node was registered meanwhile. If this node knows that already, the next line raises the precise error.
+            # Another node was registered concurrently. If this node's metadata shows that, the next line raises the precise
+            # error.
             registry.registered(self._core.metadata.current.nodes, newcomer)
             error = refusal_of(refused)
             if isinstance(error, InvitationInvalid | IdentityFenced):
@@ -275,7 +283,7 @@ class JoinServer:
         return True
 
     def _check_release_and_cluster(self, introduction: Introduction) -> None:
-        """Raises ReleaseMismatch or WrongCluster."""
+        """Raise ReleaseMismatch for an incompatible release, or WrongCluster for a member of another cluster."""
         version_min = required_version(self._core.metadata.current)
         if introduction.version_max < version_min or introduction.version_min > PROTOCOL_VERSION_MAX:
             raise ReleaseMismatch(
@@ -292,9 +300,7 @@ class JoinServer:
             )
 
     def _check_address(self) -> None:
-        """Raises ConfigurationInvalid if this node began alone and never said where it is reached: a newcomer would look for it
-        on its own machine.
-        """
+        """Raise ConfigurationInvalid if this node advertises a wildcard address, which a new node would resolve to itself."""
         own = registry.find(self._core.metadata.current.nodes, self._core.node)
         if own is not None and is_wildcard(own.host):
             raise ConfigurationInvalid(
@@ -304,7 +310,7 @@ class JoinServer:
             )
 
     def _check_clock(self, introduction: Introduction) -> None:
-        """Raises ClockSkewed."""
+        """Raise ClockSkewed if the node's clock differs from this one's by more than SKEW_MS_MAX."""
         skew_ms = introduction.wall_ms - self._clock_ms()
         if abs(skew_ms) > SKEW_MS_MAX:
             ahead = "ahead of" if skew_ms > 0 else "behind"
@@ -316,17 +322,17 @@ class JoinServer:
 
 
 def _audit(introduction: Introduction, outcome: str) -> None:
-    """Log who joined a secure cluster, or moved, or was refused."""
+    """Write an audit record for a node that joined a secure cluster, changed its address, or was rejected."""
     audit.admin_call("", _printable(introduction.host), "Join", {"node_id": _printable(introduction.node)}, outcome)
 
 
 def _printable(text: str) -> str:
-    """What a stranger has sent, for logs."""
+    """Escape and truncate untrusted input for logging."""
     return repr(text)[1:-1][:NAME_LOGGED_MAX]
 
 
 def _access(introduction: Introduction) -> NodeAccess:
-    """What the node registers beside its addresses. Raises InvalidRequest."""
+    """Return the node's key and client address for registration. Raises InvalidRequest."""
     try:
         key = bytes.fromhex(introduction.key)
     except ValueError:
@@ -335,7 +341,7 @@ def _access(introduction: Introduction) -> NodeAccess:
 
 
 def _node_of(introduction: Introduction, now_ms: int) -> RegisteredNode:
-    """The registry's entry for the node. Raises InvalidName or InvalidRequest."""
+    """Return the registry entry for the node. Raises InvalidName or InvalidRequest."""
     fields = register_message(
         RegisteredNode(
             NodeId(introduction.node),

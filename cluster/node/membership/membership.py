@@ -1,10 +1,9 @@
-"""Keeps a node's connections in step with the registry, and the registry in step with the node's address.
+"""Keeps a node's connections consistent with the node registry, and its own registry entry up to date.
 
-The registry in the system document says which nodes belong to the cluster and where each is reached. Gossip says which ones
-seem to be alive; that is only shown beside it. Until the system document exists, the initial nodes stand in for the registry.
+The registry in the system document is the authoritative list of members and their addresses. Gossip adds only an advisory view
+of their liveness. Until the system document exists, the initial nodes serve as the registry.
 
-Invariant: after `follow` this node dials exactly the nodes that belong to the cluster and are trusted, at their registered
-addresses.
+Invariant: after `follow`, this node dials exactly the trusted members of the cluster, at their registered addresses.
 """
 
 from __future__ import annotations
@@ -37,18 +36,20 @@ from cluster.shardmap.nodes import Nodes, RegisteredNode, Standing
 INTRODUCE_RETRY_S = 0.5
 RECHECK_S = 5.0
 ASKED_FOR_SECRETS_MAX = 3
-"""Nodes that are asked in turn, beside the one that made the secrets."""
+"""How many nodes are asked for new secrets, in addition to the node that generated them."""
 FIND_RETRY_S = 1.0
-"""Usually a node is introduced to a known peer within this time, and nothing has to be found."""
+"""A node usually reaches a known peer within this time, which makes a search unnecessary."""
 _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """A node as gossip sees it and as it is registered.
+    """A node's status, combining its registry entry with its state in gossip.
 
-    generation: its boot generation, 0 for a node that gossip has not met. registered: None before the registry has it. load:
-    the newest figures that it gossiped about itself. announced: its address for clients, if it announced one.
+    generation: its boot generation, or 0 if gossip has never seen it.
+    registered: its registry entry, or None if it has none yet.
+    load: the latest load that it gossiped.
+    announced: its advertised client address, if any.
     """
 
     node: NodeId
@@ -62,12 +63,12 @@ class NodeStatus:
 
     @property
     def client_address(self) -> str:
-        """Where clients reach it."""
+        """The address at which clients reach the node."""
         return self.announced or address_text(self.address.host, self.address.client_port)
 
 
 class Dialer(Protocol):
-    """The part of `PeerTransport` that `Membership` uses."""
+    """The subset of `PeerTransport` with which `Membership` connects to peers and fences them."""
 
     def connect(self, node: NodeId, host: str, port: int) -> None: ...
 
@@ -75,7 +76,7 @@ class Dialer(Protocol):
 
 
 class MembershipGossip(Protocol):
-    """The part of `NodeGossip` that `Membership` uses."""
+    """The subset of `NodeGossip` with which `Membership` reads node states and removes nodes."""
 
     core: Gossip
 
@@ -83,12 +84,18 @@ class MembershipGossip(Protocol):
 
 
 class Membership:
-    """One node's part in it.
+    """The membership manager of one node, which connects it to the other members and keeps its registration current.
 
-    initial_nodes: stand in for the registry until it exists. store: the id of this node's data directory. introduce: introduces
-    this node to another one. save_nodes: called with the registry, to keep for the next start. on_removed: called for each node
-    that was removed from the cluster. fail: ends this node. source: picks the node to ask first. clock_ms: Unix milliseconds.
-    access: what this node registers beside its addresses; None if there is nothing. secrets: None in a plain cluster.
+    initial_nodes: serve as the registry until it exists.
+    store: the ID of this node's data directory.
+    introduce: introduces this node to another one.
+    save_nodes: persists the registry for the next start.
+    on_removed: called for each node that is removed from the cluster.
+    fail: stops this node with a fatal error.
+    source: randomizes the order in which nodes are contacted.
+    clock_ms: returns the time in Unix milliseconds.
+    access: the key and client address that this node registers, if any.
+    secrets: None in a plain cluster.
     """
 
     def __init__(
@@ -130,14 +137,14 @@ class Membership:
         self._configured = named_addresses(config)
         self._barred_by: set[NodeId] = set()
         self._barred = asyncio.Event()
-        """Set when `keep_registered` has something to do: a peer says that this node was removed, its address is wrong, or the
-        secrets were replaced.
+        """Wakes `keep_registered` when a peer reports that this node was removed, its registered address is wrong, or the
+        secrets were rotated.
         """
         self._found = asyncio.Event()
-        """Set when another node tells its new address, until `find_others` answers."""
+        """Wakes `find_others` when another node reports a new address."""
 
     def follow(self) -> None:
-        """Dial the nodes that belong to the cluster and no others. Called at start and after every new decision."""
+        """Connect to exactly the cluster's members. Called at startup and after every metadata change."""
         nodes, epoch = self.nodes, self._core.metadata.current.members_epoch
         access = self._core.metadata.current.access
         own = registry.find(nodes, self._core.node)
@@ -151,7 +158,7 @@ class Membership:
             return
         own_address = self._config.advertised_host, self._config.advertised_peer_port
         if self._introduced and own is not None and (own.host, own.peer_port) != own_address:
-            self._introduced = False  # a copy of this node's directory registered another address: see `copies`
+            self._introduced = False  # a copy of this node's directory registered another address; see `copies`
             self._barred.set()
         if self._lacks_secrets:
             self._barred.set()
@@ -172,14 +179,14 @@ class Membership:
 
     @property
     def drained(self) -> bool:
-        """Whether this node should lead nothing."""
+        """Whether this node should lead no shards."""
         own = registry.find(self.nodes, self._core.node)
         leaves = own is not None and own.standing in (Standing.DRAINING, Standing.DECOMMISSIONING)
         return leaves or self._maintained == self._core.node
 
     @property
     def nodes_not_to_lead(self) -> frozenset[NodeId]:
-        """The nodes that get no leadership."""
+        """The nodes that must not become leaders."""
         return registry.not_to_lead(self.nodes, self._maintained)
 
     @property
@@ -187,8 +194,9 @@ class Membership:
         return self._core.metadata.current.placement.maintained(self._clock_ms())
 
     def on_barred(self, node: NodeId) -> None:
-        """A peer refuses connections because it knows that this node was removed. `keep_registered` asks that peer at once,
-        even if others still accept connections.
+        """Handle a peer that rejects connections because this node was removed.
+
+        `keep_registered` checks with that peer immediately, even if other peers still accept connections.
         """
         self._barred_by.add(node)
         self._barred.set()
@@ -196,12 +204,14 @@ class Membership:
     async def keep_registered(
         self, wake: Callable[[], None], register: Callable[[dict[str, object]], Awaitable[object]]
     ) -> None:
-        """Introduce this node to another one after each start, which registers its current addresses and brings the newest
-        decisions. Do it again when no peer is connected, when one says that this node was removed or never answers, and when
-        the secrets were replaced. Runs for ever.
+        """Keep this node registered until cancelled.
 
-        wake: called when the pump has new decisions. register: sends a message to the system document; used by a cluster of
-        one.
+        After each start, the node introduces itself to a peer, which registers its current addresses and returns the latest
+        metadata. It does so again if no peer is connected, if a peer reports its removal or never responds, or if the secrets
+        are rotated.
+
+        wake: called when the node core has new metadata.
+        register: sends a message to the system document; used in a single-node cluster.
         """
         while True:
             others = self._others
@@ -238,7 +248,7 @@ class Membership:
         return lacks_secrets(self._secrets, self._core.metadata.current.access)
 
     async def _get_secrets(self, others: list[RegisteredNode], wake: Callable[[], None]) -> None:
-        """Ask for the newest secrets where they were made. That node may be gone, so ask some others too."""
+        """Request the latest secrets from the node that generated them, and from a few others in case it is down."""
         makers = [each for each in others if each.node == self._wanted.made_by]
         for each in (*makers, *self._source.sample(others, min(len(others), ASKED_FOR_SECRETS_MAX))):
             if self._lacks_secrets:
@@ -246,7 +256,7 @@ class Membership:
 
     @property
     def _announced(self) -> bool:
-        """Whether the cluster knows the key and the address for clients of this node."""
+        """Whether this node's key and client address are registered."""
         known = self._core.metadata.current.access.node(self._core.node) or NodeAccess(self._core.node)
         return self._access is None or known == self._access
 
@@ -259,7 +269,7 @@ class Membership:
             )
 
     async def _pause_for(self, event: asyncio.Event, seconds: float) -> None:
-        """Wait until something happens, for a limited time."""
+        """Wait for an event with a timeout, and clear it."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await event.wait()
@@ -287,7 +297,7 @@ class Membership:
         return True
 
     async def _introduce_to_any(self, others: list[RegisteredNode], wake: Callable[[], None]) -> bool:
-        """Introduce this node to the first one that answers. Returns whether one did."""
+        """Introduce this node to the first peer that responds, and return whether one did."""
         for each in self._source.sample(others, len(others)):
             host, port = self._relocated.address_of(each)
             try:
@@ -307,9 +317,7 @@ class Membership:
         return False
 
     async def _introduce_at(self, host: str, port: int, wake: Callable[[], None]) -> None:
-        """Introduce this node, and take over the decisions of the other one, and its secrets if they are newer. Raises
-        ClusterError.
-        """
+        """Introduce this node to a peer, and adopt the peer's metadata and secrets if they are newer. Raises ClusterError."""
         answer = await self._introduce(host, port)
         if self._core.metadata_sync.take(answer.metadata):
             wake()
@@ -319,18 +327,18 @@ class Membership:
     # -- nodes with new addresses ------------------------------------------------------------------------------------
 
     def on_new_address(self, node: RegisteredNode) -> None:
-        """A registered node has introduced itself from another address. Dial it there; the registry follows when it can."""
+        """Dial a registered node at the new address from which it introduced itself, without waiting for the registry."""
         known = registry.find(self.nodes, node.node)
         if known is not None and self._relocated.learn(known, node):
             self._transport.connect(node.node, node.host, node.peer_port)
             self._found.set()
 
     async def find_others(self, wake: Callable[[], None]) -> None:
-        """Find the other nodes when all of them may have new addresses. Runs for ever.
+        """Discover peers when all of them may have changed their addresses. Runs until cancelled.
 
-        New addresses cannot be registered without a leader, and nodes that do not find each other have none. So this node also
-        introduces itself where its configuration says, and at the nodes that introduce themselves to it. Each address is asked
-        by itself, because those without a leader answer late.
+        Registering a new address needs a leader, and nodes that cannot find each other cannot elect one. This node therefore
+        also introduces itself at its configured addresses, and to the nodes that introduce themselves to it. It contacts the
+        addresses concurrently, because nodes without a leader respond slowly.
         """
         asked: dict[tuple[str, int], asyncio.Task[None]] = {}
         refused: set[tuple[str, int]] = set()
@@ -368,19 +376,21 @@ class Membership:
                 task.cancel()
 
     def _try_other_addresses(self) -> None:
-        """A node that is not reached at the address that it told may be back at the registered one."""
+        """Alternate between the reported and the registered address of each unreachable node, in case it has moved back."""
         for each in self._others:
             self._relocated.look(each.node, reached=each.node in self._core.connected)
             self._transport.connect(each.node, *self._relocated.address_of(each))
 
     @property
     def nodes(self) -> tuple[RegisteredNode, ...]:
-        """Every node that is or was in the cluster, as far as this one knows."""
+        """All current and former members of the cluster, according to this node's metadata."""
         return self._core.metadata.current.nodes or self._initial_nodes
 
     def node_statuses(self) -> list[NodeStatus]:
-        """The status of every node of the cluster. A node that gossip has never met is DEAD, and so is a stolen one at once:
-        nobody talks to it any more, but gossip notices that later.
+        """Return the status of every member.
+
+        A node that gossip has never seen is DEAD. So is a distrusted node, immediately, because gossip is slow to notice that
+        peers have stopped communicating with it.
         """
         core = self._gossip.core
         registered = {each.node: each for each in self.nodes}

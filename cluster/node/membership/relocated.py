@@ -1,7 +1,8 @@
-"""Addresses that nodes have told themselves and that are not registered yet.
+"""Tracks new addresses that nodes have reported for themselves but that are not registered yet.
 
-Invariant: an address counts only until the registry has a newer one for that node, or the node is reached at the registered
-one. It may never be registered: the node may have started with a wrong address while nothing could be decided.
+Invariant: a reported address is used only until the registry has a newer one for that node, or the node is reached at its
+registered address. It may never be registered, because the node may have started with a wrong address while the system shard
+had no leader.
 """
 
 from __future__ import annotations
@@ -16,8 +17,11 @@ PeerAddress = tuple[str, int]
 
 @dataclass(slots=True)
 class _Told:
-    """registered: the address that the registry had when the node told the `new` one. dialled: one of the two. failed: the node
-    was not reached there at the last look.
+    """A node's reported address, and the state of the attempts to connect to it.
+
+    registered: the address in the registry when the node reported `new`.
+    dialled: whichever of the two is being tried.
+    failed: whether the node was unreachable there at the last check.
     """
 
     registered: PeerAddress
@@ -27,29 +31,29 @@ class _Told:
 
 
 class Relocated:
-    """The nodes whose registered address is out of date."""
+    """A table of temporary address overrides for nodes whose registered address is out of date."""
 
     def __init__(self) -> None:
         self._told: dict[NodeId, _Told] = {}
 
     def learn(self, registered: RegisteredNode, told: RegisteredNode) -> bool:
-        """A node told its address. Returns whether that is news."""
+        """Record a node's reported address, and return whether the address to dial has changed."""
         before = self.address_of(registered)
         after = told.host, told.peer_port
         self._told[told.node] = _Told((registered.host, registered.peer_port), after, after)
         return after != before
 
     def address_of(self, registered: RegisteredNode) -> PeerAddress:
-        """Where to dial a node."""
+        """Return the address at which to dial a node."""
         address = registered.host, registered.peer_port
         told = self._told.get(registered.node)
-        if told is None or told.registered != address:  # it was registered again since
+        if told is None or told.registered != address:  # the registry has changed since the report
             self._told.pop(registered.node, None)
             return address
         return told.dialled
 
     def look(self, node: NodeId, *, reached: bool) -> None:
-        """Note whether a node is reached. If it is not at two looks in a row, it is dialled at its other address."""
+        """Record whether a node is reachable. After two consecutive failures, switch to its other address."""
         told = self._told.get(node)
         if told is None:
             return
@@ -63,5 +67,5 @@ class Relocated:
 
     @property
     def addresses(self) -> list[PeerAddress]:
-        """The new addresses."""
+        """The reported addresses."""
         return [told.new for told in self._told.values()]

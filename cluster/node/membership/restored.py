@@ -1,9 +1,9 @@
-"""Makes the data directory of a node that holds a restored cluster alone.
+"""Creates the data directory of a single-node cluster that is restored from an archive.
 
-It looks as if the node had begun a cluster of its own, and had been started once. The cluster has a new id. So it never writes
-into the archive that it comes from, and no node that still has the old id can take part.
+The directory looks as if the node had created its own cluster and started once. The cluster gets a new ID, so it never writes
+to the archive of its source cluster, and nodes with the old ID cannot join it.
 
-Invariant: the file CLUSTER is written last. A directory without it is not started.
+Invariant: the file CLUSTER is written last, and a node does not start from a directory without it.
 """
 
 from __future__ import annotations
@@ -25,14 +25,15 @@ from cluster.storage.rocks import RocksSettings
 
 CLUSTER_ID_BYTES = 16
 UNKNOWN_PLACE = ("0.0.0.0", PEER_PORT_DEFAULT, PEER_PORT_DEFAULT + 1, PEER_PORT_DEFAULT - 1)
-"""Stands for the address of the node, which registers its own when it starts."""
+"""A placeholder for the node's address. The node registers its real address when it starts."""
 
 
 def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, number: int) -> Generator[str]:
-    """Write the directory, which must be empty, and say after each object of the archive which one it was. number: of the
-    restore.
+    """Restore into an empty directory, yielding the name of each archive object once it is processed.
 
-    Raises ArchiveDamaged, Unavailable, and what the engine raises. What was written then is of no use.
+    number: the sequence number of the restore.
+
+    Raises ArchiveDamaged, Unavailable or a storage engine error, which leaves the directory unusable.
     """
     cluster_id = os.urandom(CLUSTER_ID_BYTES)
     engine, _ = open_directory(path, RocksSettings(), cluster_id, node, replaceable=False)

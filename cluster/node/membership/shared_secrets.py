@@ -1,10 +1,10 @@
-"""How a node gets the secrets that replaced its own while it ran, or while it was away.
+"""The rules for distributing rotated secrets to running and returning nodes.
 
-The system document decides only which secrets count (`SecretsInForce`). The node that made them gives them to those that
-introduce themselves, and these give them to others.
+The system document records only which secrets are in force (`SecretsInForce`). The node that generated them sends them to nodes
+that introduce themselves, and those nodes pass them on.
 
-Invariant: a node gives secrets only when its own decisions know them. Whoever is shut out is shut out by the same decision, or
-by an earlier one, so nobody gives new secrets to a node that must not have them.
+Invariant: a node shares secrets only once its own metadata includes their rotation. A distrusted node is fenced by that same
+change or an earlier one, so it never receives the new secrets.
 """
 
 from __future__ import annotations
@@ -15,9 +15,11 @@ from cluster.access import Access, SecretsInForce
 
 
 class SharedSecrets(Protocol):
-    """The secrets of a secure cluster, as one node has them.
+    """One node's copy of the shared secrets of a secure cluster.
 
-    number: see `SecretsInForce`. text: what other nodes get. authority: the fingerprint of the certificate authority.
+    number: their sequence number; see `SecretsInForce`.
+    text: their encoded form, which is sent to other nodes.
+    authority: the fingerprint of the certificate authority.
     """
 
     @property
@@ -30,17 +32,17 @@ class SharedSecrets(Protocol):
     def authority(self) -> bytes: ...
 
     def take(self, text: str, wanted: SecretsInForce) -> None:
-        """Keep these secrets and use them from now on, if they are the wanted ones."""
+        """Store and use these secrets, if they match `wanted`."""
 
     def take_own(self, wanted: SecretsInForce) -> None:
-        """The same with secrets that this node has made itself, if it has."""
+        """Store and use the secrets that this node generated itself, if they match `wanted`."""
 
 
 def lacks_secrets(secrets: SharedSecrets | None, access: Access) -> bool:
-    """Whether the cluster has replaced the secrets that a node has. secrets: None in a plain cluster."""
+    """Whether the cluster has rotated past a node's secrets. secrets: None in a plain cluster."""
     return secrets is not None and secrets.number < access.secrets.number
 
 
 def may_give(secrets: SharedSecrets, access: Access) -> bool:
-    """Whether a node may give its secrets to others. access: what it knows to be decided."""
+    """Whether a node may share its secrets. access: the access configuration in its metadata."""
     return secrets.number <= access.secrets.number
