@@ -74,7 +74,7 @@ def taken_name_counts_as_stored(patch: Patch) -> None:
         try:
             return original(store, name, body)  # type: ignore[no-any-return]
         except Unavailable as error:
-            if "is taken" in error.message:
+            if "reported a conflict" in error.message:
                 return Created.THERE
             raise
 

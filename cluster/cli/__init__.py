@@ -94,6 +94,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
     errors_page.py         prints docs/errors.md
     settings_page.py       prints docs/settings.md
+    metrics_page.py        prints docs/metrics-reference.md
     client_page.py         prints docs/authoring/python-client.md
     commands_page.py       prints docs/cli.md
     markdown.py            converts plain text to Markdown for generated pages

@@ -55,7 +55,7 @@ class ArchiveReads:
         try:
             return await asyncio.wait_for(answer, PATIENCE_S)
         except TimeoutError:
-            raise Unavailable("the archive does not answer") from None
+            raise Unavailable("the archive did not respond in time") from None
 
     def _put(self, job: Callable[[], None]) -> None:
         if self._threads < THREADS:

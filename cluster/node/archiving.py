@@ -98,7 +98,7 @@ class Archiving:
         self._patience = None
         given_up, self._awaited = self._awaited, set()
         for name in given_up:
-            self._tell(name, Unavailable(f"no answer for {PATIENCE_S:.0f} s"))
+            self._tell(name, Unavailable(f"no response for {PATIENCE_S:.0f} s"))
 
     def _tell(self, name: str, outcome: Outcome) -> None:
         """Report an upload's outcome to the node core, and log when the store starts failing or recovers."""
@@ -119,19 +119,19 @@ class Archiving:
         elif uploads.trouble and not failed:
             bug = outcome if isinstance(outcome, Exception) and not isinstance(outcome, ClusterError) else None
             _log.warning(
-                "the archive takes nothing; it is tried again and again: %(trouble)s",
+                "uploads to the archive are failing and will be retried: %(trouble)s",
                 log_event("archive_fails", trouble=uploads.trouble),
                 exc_info=bug,
             )
         elif failed and not uploads.trouble:
-            _log.info("the archive takes objects again", log_event("archive_works"))
+            _log.info("uploads to the archive have resumed", log_event("archive_works"))
 
     def _log_end(self) -> None:
         """Log once that the node core has stopped archiving, and stop waiting for the store."""
         if (ended := self._archiver.uploads.ended) and not self._end_logged:
             self._end_logged = True
             self._awaited.clear()
-            _log.error("this node archives nothing any more: %(ended)s", log_event("archive_ended", ended=ended))
+            _log.error("this node has stopped archiving: %(ended)s", log_event("archive_ended", ended=ended))
 
     # -- in the thread -----------------------------------------------------------------------------------------------
 
@@ -167,8 +167,7 @@ class Archiving:
             if again is Created.NEW:
                 self._archiver.uploads.replaces = True
                 _log.warning(
-                    "the archive's store replaces objects although it is asked not to: if a data directory is ever copied, "
-                    "two nodes destroy what the other one has archived. Use a service that knows conditional writes "
-                    "(If-None-Match)",
+                    "the archive's store ignores conditional writes, so two nodes with copies of one data directory would "
+                    "overwrite each other's objects; use a service that supports If-None-Match",
                     log_event("archive_replaces_objects"),
                 )

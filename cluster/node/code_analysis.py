@@ -63,7 +63,7 @@ class CodeAnalysis:
                 analysis = error
             except Exception:
                 _log.exception(
-                    "the code %(code)s cannot be analysed", log_event("code_not_analysed", code=code_hash.hex())
+                    "cannot analyse code %(code)s", log_event("code_not_analysed", code=code_hash.hex())
                 )  # the error recurs for the caller that loads the bundle
         self.loader.analysed(code_hash, analysis)
         self._loop.on_analysed(code_hash)

@@ -118,7 +118,9 @@ class DiskSpace:
         self._looked_ms, self._written = now_ms, 0
         with contextlib.suppress(OSError):
             room, least = self._room(now_ms), self._free_bytes_min
-            full = f"node {self._node} has {room} bytes of disk left; it takes commands again above {least}"
+            full = (
+                f"node {self._node} has only {room} bytes of free disk space; it rejects commands until {least} bytes are free"
+            )
             self.refusal = full if room < least else ""
             reserve = reserve_bytes(least)
             self.exhausted = full if room < 2 * reserve else ""

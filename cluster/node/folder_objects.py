@@ -85,9 +85,7 @@ def _create_alone(staged: Path, path: Path) -> bool:
     except FileExistsError:
         if path.exists():
             return False
-        raise BlockingIOError(
-            f"another process stores {path.name}; if none does, one has ended meanwhile: delete {claim}"
-        ) from None
+        raise BlockingIOError(f"another process is writing {path.name}; if that process has crashed, delete {claim}") from None
     try:
         if path.exists():
             return False

@@ -33,7 +33,7 @@ class HaltLog:
     def connection_failed(self, peer: NodeId | None, error: Exception) -> None:
         """Log the exception with its traceback."""
         _log.error(
-            "an error in Moot has failed the connection to %(peer)s: %(why)s",
+            "the connection to %(peer)s failed because of an internal error: %(why)s",
             log_event("connection_failed", peer=peer or "a client", why=type(error).__name__),
             exc_info=error,
         )

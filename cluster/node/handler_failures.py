@@ -48,8 +48,8 @@ class HandlerFailures:
             return
         place = {"space": space, "channel": failure.channel, "request": failure.error_id, "trace": failure.trace}
         _log.warning(
-            f"the code of %(space)s failed at %(channel)s ({named(failure.trace)}, %(before)d more since the last such line); "
-            "see moot space errors",
+            f"the code of space %(space)s failed in %(channel)s ({named(failure.trace)}, %(before)d earlier failures not "
+            "logged); see moot space errors",
             log_event("code_failed", **place, before=self._unlogged),
         )
         self._logged_ms, self._unlogged = self._clock(), 0

@@ -57,20 +57,20 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
             base = issuer.rstrip("/")
             found = await _get(base + DISCOVERY, trust)
             if found.status not in (OK, NOT_FOUND):
-                raise _failed(issuer, f"{base + DISCOVERY} answers with status {found.status}")
+                raise _failed(issuer, f"{base + DISCOVERY} returned status {found.status}")
             place = _place_of_keys(found.body, issuer) if found.status == OK else base + KEY_SET
             answer = await _get(place, trust)
     except TimeoutError:
-        raise _failed(issuer, f"no whole answer in {TIMEOUT_S:.0f} s") from None
+        raise _failed(issuer, f"no complete response within {TIMEOUT_S:.0f} s") from None
     except ssl.SSLCertVerificationError as error:
-        why = f"its certificate is not trusted ({error.verify_message}); --ca names the authority of a private one"
+        why = f"its certificate is not trusted ({error.verify_message}); for a private CA, pass --ca FILE"
         raise _failed(issuer, why) from None
     except (OSError, ValueError) as error:  # ValueError: an invalid certificate or host name
         raise _failed(issuer, str(error) or type(error).__name__) from None
     except h11.ProtocolError:
-        raise _failed(issuer, "what answers there does not speak HTTP") from None
+        raise _failed(issuer, "the response is not valid HTTP") from None
     if answer.status != OK:
-        raise _failed(issuer, f"{place} answers with status {answer.status}")
+        raise _failed(issuer, f"{place} returned status {answer.status}")
     return read_key_set(answer.body)
 
 
@@ -79,16 +79,18 @@ def _place_of_keys(body: bytes, issuer: str) -> str:
     try:
         told = msgspec.json.decode(body, type=_Discovery)
     except UNDECODABLE:
-        raise _failed(issuer, f"{DISCOVERY} is no description of an issuer") from None
+        raise _failed(issuer, f"{DISCOVERY} is not a valid discovery document") from None
     if "{" in told.issuer:  # Entra's multi-tenant endpoints
-        raise InvalidRequest(f"this address stands for many issuers: name yours, {told.issuer!r} with the id of your tenant")
+        raise InvalidRequest(f"this URL is a multi-tenant endpoint; use {told.issuer!r} with the ID of your tenant")
     if told.issuer != issuer:
-        raise InvalidRequest(f"this issuer calls itself {told.issuer!r}, also in its tokens: write it like that")
+        raise InvalidRequest(f"the issuer identifies itself as {told.issuer!r}, including in its tokens; use exactly that URL")
     return told.jwks_uri
 
 
 def _failed(issuer: str, why: str) -> InvalidRequest:
-    return InvalidRequest(f"this node gets no keys from {issuer}: {why}. Without a way there, give them: --keys FILE")
+    return InvalidRequest(
+        f"cannot fetch keys from {issuer}: {why}; if nodes cannot reach the issuer, pass the keys with --keys FILE"
+    )
 
 
 async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
@@ -96,8 +98,8 @@ async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
     place = urlsplit(url)
     if place.scheme != "https" or not place.hostname or place.username is not None:
         raise InvalidRequest(
-            f"an issuer and its keys have an address that begins with https://, not {url!r}. "
-            "One on this machine needs that too: give it a certificate of your own, and name that with --ca FILE"
+            f"the URLs of an issuer and its keys must begin with https://, not {url!r}; for a local issuer, create a "
+            "certificate and pass it with --ca FILE"
         )
     reader, writer = await asyncio.open_connection(place.hostname, place.port or 443, ssl=trust)
     try:
@@ -115,7 +117,7 @@ async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
             elif isinstance(event, h11.Data):
                 body += event.data
                 if len(body) > KEY_SET_BYTES_MAX:
-                    raise InvalidRequest(f"{url} answers with more than {KEY_SET_BYTES_MAX} bytes")
+                    raise InvalidRequest(f"the response from {url} exceeds {KEY_SET_BYTES_MAX} bytes")
         return _Answer(status, body)
     finally:
         writer.transport.abort()
@@ -170,18 +172,19 @@ class IssuerKeys:
                 known = keys
                 await self._decide({"do": "replace_keys", "name": authority.name, "url": issuer.url, "keys": keys})
                 _log.info(
-                    "%(authority)s has new keys: %(keys)s",
+                    "updated the signing keys of %(authority)s: %(keys)s",
                     log_event("issuer_keys_changed", authority=authority.name, keys=", ".join(key.id for key in keys)),
                 )
         except ClusterError as error:
             _log.warning(
-                "the keys of %(authority)s stay as they are: %(why)s",
+                "cannot refresh the signing keys of %(authority)s; keeping the current ones: %(why)s",
                 log_event("issuer_keys_unavailable", authority=authority.name, why=error.message),
             )
             return False
         except Exception:  # a faulty issuer must not cause clients to be rejected
             _log.exception(
-                "the keys of %(authority)s stay as they are", log_event("issuer_keys_failed", authority=authority.name)
+                "cannot refresh the signing keys of %(authority)s; keeping the current ones",
+                log_event("issuer_keys_failed", authority=authority.name),
             )
             return False
         return True

@@ -20,23 +20,32 @@ from cluster.transport.tcp_packets import Packets
 LABELS_MAX: Final = 100
 OTHER: Final = "_other"
 LABELLED: Final[Mapping[str, tuple[str, str]]] = {
-    "moot_space_steps_total": ("space", "Steps that the code of a space has run for the shards led here, and for its readers."),
-    "moot_space_failures_total": ("space", "Messages at which the code of a space failed, on leaders and followers alike."),
+    "moot_space_steps_total": (
+        "space",
+        "Steps executed by a space's code, for reads and for commands in the shards that this node leads.",
+    ),
+    "moot_space_failures_total": ("space", "Messages whose handler failed, counted on both leaders and followers."),
     "moot_space_flow_failures_total": (
         "space",
-        "Parts of flows that failed, and run again later, on leaders and followers alike.",
+        "Flow segments that failed and will be retried, counted on both leaders and followers.",
     ),
     "moot_space_workers_behind_seconds": (
         "space",
-        "For how long asks of a space have always waited for workers that come, at the shards led here.",
+        "How long a space's active workers have had a continuous backlog of asks, in the shards that this node leads.",
     ),
-    "moot_shard_commands_total": ("shard", "Commands of a shard that were applied here."),
-    "moot_shard_lag_entries": ("shard", "How many entries the replica lacks that is furthest behind, of a shard led here."),
-    "moot_peer_silence_seconds": ("peer", "How long ago another node was heard last."),
-    "moot_peer_clock_ahead_seconds": ("peer", "How far the clock of another node is ahead of the one here."),
-    "moot_peer_packets_total": ("peer", "TCP packets with data that went to another node; on Linux only."),
-    "moot_peer_packets_resent_total": ("peer", "Those among them that were sent again: the network has lost them."),
-    "moot_expiry_timestamp_seconds": ("what", "When a certificate, or what clients have, is no longer valid; Unix time."),
+    "moot_shard_commands_total": ("shard", "Commands that this node has applied, per shard."),
+    "moot_shard_lag_entries": (
+        "shard",
+        "Replication lag of the slowest replica, in log entries, per shard that this node leads.",
+    ),
+    "moot_peer_silence_seconds": ("peer", "Time since the last message from a peer."),
+    "moot_peer_clock_ahead_seconds": ("peer", "Clock offset of a peer; positive if its clock is ahead of this node's."),
+    "moot_peer_packets_total": ("peer", "TCP data packets sent to a peer (Linux only)."),
+    "moot_peer_packets_resent_total": (
+        "peer",
+        "TCP packets retransmitted to a peer, which indicates packet loss (Linux only).",
+    ),
+    "moot_expiry_timestamp_seconds": ("what", "Expiry time of a certificate or of client credentials, in Unix seconds."),
 }
 """The label name and help string of each metric."""
 
@@ -129,7 +138,7 @@ class LabelledMetrics:
             "moot_peer_packets_resent_total": self._resent.values,
             "moot_expiry_timestamp_seconds": self._expiries(),
         }
-        assert self.latest.keys() == LABELLED.keys(), "every metric is described and measured"
+        assert self.latest.keys() == LABELLED.keys(), "every metric must be both described and measured"
 
     def flat(self) -> dict[str, float]:
         """Return the values from the last `read`, keyed by `name{label="value"}`."""

@@ -88,7 +88,7 @@ async def transfer_all(loop: CoreRunner, avoided: frozenset[NodeId], clock: Cloc
     if before:
         left = len(shards_led(loop.core))
         _log.info(
-            "handed over %(shards)d of %(of)d shards in %(took_ms).0f ms",
+            "transferred leadership of %(shards)d of %(of)d shards in %(took_ms).0f ms",
             log_event("leaderships_handed_over", shards=before - left, of=before, took_ms=clock() - began_ms),
         )
 

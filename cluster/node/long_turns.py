@@ -56,10 +56,10 @@ class LongTurns:
         if now_ms - self._logged_ms < LOGGED_EVERY_MS:
             self._unlogged += 1
             return
-        what = self._seen.most_common(1)[0][0] if self._seen else "something that no other thread could watch"
-        more = f" (long turns since the last such line: {self._unlogged})" if self._unlogged else ""
+        what = self._seen.most_common(1)[0][0] if self._seen else "unknown work that could not be sampled"
+        more = f" (earlier slow turns not logged: {self._unlogged})" if self._unlogged else ""
         _log.warning(
-            "a turn took %(took_ms)d ms, in which the node served nobody else: %(what)s%(more)s",
+            "a turn blocked the node for %(took_ms)d ms: %(what)s%(more)s",
             log_event("long_turn", took_ms=round(took_ms), what=what, more=more),
         )
         self._logged_ms = now_ms

@@ -192,9 +192,9 @@ class NodeLoop:
         self._handle(lambda: self.core.on_connected(node, monotonic_ms()))
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
-        why = "its process is gone" if refused else "connection broke"
+        why = "its process is not running" if refused else "connection lost"
         level = logging.WARNING if node in self.core.connected else logging.INFO  # at startup, peers may not be running yet
-        _log.log(level, "lost %(peer)s (%(why)s)", log_event("peer_lost", peer=node, gone=refused, why=why))
+        _log.log(level, "disconnected from %(peer)s (%(why)s)", log_event("peer_lost", peer=node, gone=refused, why=why))
         self._handle(lambda: self.core.on_disconnected(node, refused, monotonic_ms()))
 
     def on_analysed(self, code_hash: bytes) -> None:
@@ -232,7 +232,7 @@ class NodeLoop:
         self.wake()
 
     def _refuse_control(self, stream: StreamKey, operation: Operation) -> None:
-        error = Unavailable("this node is just starting", retry_after_ms=100)
+        error = Unavailable("this node is still starting", retry_after_ms=100)
         self.answer_control(stream, Reply(operation.id, failure=failure_of(error)))
 
     def make_durable(self) -> None:
@@ -241,7 +241,7 @@ class NodeLoop:
         A failure stops the node and is re-raised.
         """
         if self._stopped:
-            raise Unavailable("this node stops")
+            raise Unavailable("this node is shutting down")
         try:
             self._run_turn()
             self._sync()
@@ -345,7 +345,11 @@ class NodeLoop:
         if bool(disk.refusal) != bool(before):
             _log.warning(
                 "%(told)s",
-                log_event("disk_room", full=bool(disk.refusal), told=disk.refusal or "the disk has room for commands again"),
+                log_event(
+                    "disk_room",
+                    full=bool(disk.refusal),
+                    told=disk.refusal or "there is enough free disk space to accept commands again",
+                ),
             )
         core.routes.storage_full = disk.refusal
         core.routes.full_nodes = core.placement.controller.full_nodes()
@@ -407,14 +411,16 @@ class NodeLoop:
             level = logging.INFO if loss is Loss.HANDED_OVER else logging.WARNING
             _log.log(level, f"{where}: no leader is known: %(loss)s", log_event("leader_lost", **about, **why))
         else:
-            _log.info(f"{where}: %(leader)s leads: %(loss)s", log_event("leader_changed", leader=leader, **about, **why))
+            _log.info(
+                f"{where}: the leader is now %(leader)s: %(loss)s", log_event("leader_changed", leader=leader, **about, **why)
+            )
 
     def _log_parked(self) -> None:
         news, self.core.aborts.news = self.core.aborts.news, []
         for shard, parked in news:
             about = {"shard": shard, "entry": parked.command.entry, "document": str(parked.id), "limit": parked.cause.limit}
             _log.warning(
-                "%(document)s is parked: entry %(entry)d of shard %(shard)d hit the limit of %(limit)s at %(where)s",
+                "%(document)s is parked: entry %(entry)d of shard %(shard)d exceeded the %(limit)s limit at %(where)s",
                 log_event("document_parked", **about, where=parked.cause.where or "an unknown line"),
             )
 
@@ -577,5 +583,5 @@ class NodeLoop:
             return
         self._stopped = True
         if isinstance(error, StorageFull | Overloaded):
-            _log.critical("the disk takes no more writes: %(why)s", log_event("disk_takes_nothing", why=error))
+            _log.critical("cannot write to the disk: %(why)s", log_event("disk_takes_nothing", why=error))
         self._fatal(error)

@@ -23,7 +23,7 @@ from cluster.node.labelled_metrics import LABELLED
 from cluster.node.node_metrics import COUNTERS, GAUGES, NodeMetrics
 
 HISTOGRAMS: Final[Mapping[str, str]] = {
-    "moot_call_seconds": "How long clients waited for answers, from the arrival of a call at this node.",
+    "moot_call_seconds": "Latency of client calls, from arrival at this node to the response.",
 }
 CONNECTIONS_MAX: Final = 16
 RULES: Final = Rules(body_bytes_max=0, requests_max=4, json_only=False, headers=())

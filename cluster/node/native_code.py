@@ -103,7 +103,7 @@ async def _compile_once(module: bytes, format: int) -> bytes:
         if child.returncode is None:
             child.kill()
     if child.returncode == -signal.SIGKILL:
-        raise _NoRoom("the system has ended the process, as it does without memory")
+        raise _NoRoom("the compiler process was killed, probably because the machine is out of memory")
     if child.returncode == UNFIT:
         raise UnfitModule(told.decode())
     if child.returncode:

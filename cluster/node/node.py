@@ -329,7 +329,7 @@ class Node:
             self.storage.power.stopped()
         except StorageFull as error:
             _log.warning(
-                "the disk is full, and the next start reads from the log what could not be saved: %(why)s",
+                "cannot save checkpoints because the disk is full; the next start will replay the log instead: %(why)s",
                 log_event("records_not_saved", why=error),
             )
 
@@ -381,13 +381,13 @@ class Node:
         if credentials is None:
             if self._certificate is not None:
                 _log.warning(
-                    "client_certificate is not used: this cluster has no secrets, so clients come without TLS",
+                    "client_certificate is ignored, because a plain cluster does not use TLS",
                     log_event("client_certificate_unused"),
                 )
             if self.config.insecure == "off" and not is_loopback_host(self.config.host):
                 _log.warning(
-                    "INSECURE: this cluster has no secrets, so whoever reaches %(host)s:%(peer_port)d can read and change "
-                    "everything; insecure = 'on' says that only trusted machines do",
+                    "INSECURE: this cluster has no authentication, so any host that can reach %(host)s:%(peer_port)d can "
+                    "read and change all data; if the network is trusted, set insecure = 'on' to silence this warning",
                     log_event("insecure", host=self.config.host, peer_port=self.config.peer_port),
                 )
             return None
@@ -514,7 +514,7 @@ class Node:
                 try:
                     await run_operation(self.loop, operation, 5_000.0)
                 except TimeoutError:
-                    _log.warning("the system document is not created yet", log_event("system_document_waits"))
+                    _log.warning("timed out creating the system document; retrying", log_event("system_document_waits"))
             await asyncio.sleep(BOOTSTRAP_RETRY_MS / 1000)
 
     # -- fatal errors ------------------------------------------------------------------------------------------------
@@ -525,7 +525,7 @@ class Node:
             return
         reason = error.reason if isinstance(error, ClusterError) else type(error).__name__
         _log.critical(
-            "node %(node)s stops: %(reason)s: %(why)s",
+            "node %(node)s is stopping after a fatal error: %(reason)s: %(why)s",
             log_event("node_failed", reason=reason, node=self.node, why=error),
             exc_info=error,
         )

@@ -29,44 +29,58 @@ from cluster.placement.tolerance import Tolerance
 from cluster.transport.tcp_packets import Packets
 
 GAUGES: Final[Mapping[str, str]] = {
-    "moot_nodes_alive": "Nodes that this one believes to be alive, itself included.",
-    "moot_nodes_known": "Nodes of the cluster.",
-    "moot_failures_tolerated": "How many more nodes may fail before some shard loses its majority.",
-    "moot_shards_held": "Replicas on this node.",
+    "moot_nodes_alive": "Nodes that this node considers alive, including itself.",
+    "moot_nodes_known": "Nodes in the cluster.",
+    "moot_failures_tolerated": "Additional node failures that the cluster can tolerate before a shard loses its quorum.",
+    "moot_shards_held": "Shard replicas on this node.",
     "moot_shards_led": "Shards that this node leads.",
-    "moot_shards_leaderless": "Shards of which this node knows no leader.",
-    "moot_shards_halted": "Replicas on this node that do not apply: halted, damaged, diverged, or without their code.",
-    "moot_replication_lag_entries": "How many entries the replica that is furthest behind lacks, of all shards led here.",
-    "moot_apply_lag_entries": "Committed entries that this node has not applied yet.",
-    "moot_fsync_seconds": "How long making a batch durable takes: the median of the last 30 seconds.",
-    "moot_event_loop_lag_seconds": "How late timers ring, smoothed: the process has too much to do.",
-    "moot_gossip_health": "How much this node mistrusts its own view of others: 0 is healthy, 8 the worst.",
-    "moot_client_streams": "Open streams of clients, and those of the node itself.",
-    "moot_client_streams_used_ratio": "How much of principal_streams_max the principal with most streams has open here.",
-    "moot_watches": "Views that are watched at the shards led here.",
-    "moot_documents_in_memory": "Documents in memory.",
-    "moot_documents_parked": "Documents on this node that wait for the decision about an interrupted command.",
-    "moot_cache_bytes": "Memory that documents take, about a second old; cache_bytes_max bounds it.",
-    "moot_disk_free_bytes": "Free on the disk of the data directory.",
-    "moot_disk_free_bytes_min": "With less free the node takes no commands.",
-    "moot_memory_bytes": "Memory of the process.",
-    "moot_storage_memory_bytes": "Memory that the storage engine takes for buffers (up to 96 MiB) and a cache (up to 64 MiB).",
-    "moot_memory_free_bytes": "What the machine or the container has left.",
-    "moot_spaces_exhausted": "Spaces that have used up their balance, as far as this node has drawn from it.",
-    "moot_archive_lag_seconds": "The age of the oldest command that the archive lacks, of the shards led here.",
-    "moot_archive_failing": "1 while the archive's store takes nothing from this node.",
-    "moot_archive_shards_cut": "Shards whose log was cut here and may be missing in the archive, until they have a new base.",
-    "moot_archive_shards_without_base": "Shards led here that cannot be restored to the present yet.",
+    "moot_shards_leaderless": "Shards whose leader is unknown to this node.",
+    "moot_shards_halted": (
+        "Replicas on this node that are not applying their log: halted, corrupt, diverged, or missing their code."
+    ),
+    "moot_replication_lag_entries": (
+        "Replication lag of the slowest replica, in log entries, across the shards that this node leads."
+    ),
+    "moot_apply_lag_entries": "Committed log entries that this node has not applied yet.",
+    "moot_fsync_seconds": "Median fsync latency over the last 30 seconds.",
+    "moot_event_loop_lag_seconds": (
+        "Smoothed delay of the event loop's timers; high values indicate that the process is overloaded."
+    ),
+    "moot_gossip_health": "Local health score of the gossip failure detector, from 0 (healthy) to 8 (worst).",
+    "moot_client_streams": "Open client streams, including the node's internal streams.",
+    "moot_client_streams_used_ratio": "Largest fraction of principal_streams_max that any principal is using on this node.",
+    "moot_watches": "Watched views in the shards that this node leads.",
+    "moot_documents_in_memory": "Documents loaded in memory.",
+    "moot_documents_parked": "Documents on this node that are waiting for an interrupted command to be aborted or retried.",
+    "moot_cache_bytes": "Memory used by documents, updated about once per second and limited by cache_bytes_max.",
+    "moot_disk_free_bytes": "Free space on the disk that holds the data directory.",
+    "moot_disk_free_bytes_min": "Free disk space below which the node rejects commands.",
+    "moot_memory_bytes": "Resident memory of the process.",
+    "moot_storage_memory_bytes": (
+        "Memory used by the storage engine for write buffers (up to 96 MiB) and its cache (up to 64 MiB)."
+    ),
+    "moot_memory_free_bytes": "Available memory of the machine or the container, whichever is less.",
+    "moot_spaces_exhausted": "Spaces whose balance this node has found to be exhausted.",
+    "moot_archive_lag_seconds": "Age of the oldest command that is not archived yet, across the shards that this node leads.",
+    "moot_archive_failing": "1 if this node's uploads to the archive are failing or have stopped, otherwise 0.",
+    "moot_archive_shards_cut": (
+        "Shards whose log this node truncated, possibly before it was archived, and that have no newer base backup."
+    ),
+    "moot_archive_shards_without_base": (
+        "Shards that this node leads and that cannot yet be restored to the present from the archive."
+    ),
 }
 COUNTERS: Final[Mapping[str, str]] = {
-    "moot_commands_applied_total": "Commands applied, on leaders and followers alike.",
-    "moot_commands_aborted_total": "Runaway commands whose abort this node has proposed as a leader.",
-    "moot_calls_refused_total": "Calls that could not be taken when they came: no leader, no quorum, no room.",
-    "moot_fsyncs_total": "Batches made durable.",
-    "moot_event_loop_stalls_total": "How often the process stood still long enough to miss what others said.",
-    "moot_false_suspicions_total": "How often this node was suspected although it was there.",
-    "moot_bulk_sent_bytes_total": "Snapshots and history sent to other nodes.",
-    "moot_archive_gaps_total": "How often commands of a shard led here never came into the archive; a new base follows them.",
+    "moot_commands_applied_total": "Commands applied, counted on both leaders and followers.",
+    "moot_commands_aborted_total": "Runaway commands that this node, as leader, has proposed to abort.",
+    "moot_calls_refused_total": "Calls rejected with a retryable error, such as no leader, no quorum or no capacity.",
+    "moot_fsyncs_total": "Disk syncs, each of which makes a batch of writes durable.",
+    "moot_event_loop_stalls_total": "Event loop stalls that were long enough to miss messages from peers.",
+    "moot_false_suspicions_total": "Times that gossip wrongly suspected this node of having failed.",
+    "moot_bulk_sent_bytes_total": "Bytes of snapshots and history sent to other nodes.",
+    "moot_archive_gaps_total": (
+        "Gaps in the archived log of the shards that this node leads; a new base backup follows each gap."
+    ),
 }
 
 
@@ -109,7 +123,7 @@ class NodeMetrics:
     async def read(self) -> Mapping[str, float]:
         """Compute all metrics, keyed by name or by `name{label="value"}`. Unknown values are NaN."""
         node_metrics = {**await self._cluster(), **await self._replicas(), **self._process()}
-        assert node_metrics.keys() == GAUGES.keys() | COUNTERS.keys(), "every metric is described and measured"
+        assert node_metrics.keys() == GAUGES.keys() | COUNTERS.keys(), "every metric must be both described and measured"
         self.latest = node_metrics
         return {**node_metrics, **self.labelled.flat()}
 

@@ -50,10 +50,10 @@ _CAUSE = re.compile(r'status code: (\d+ [^:\n]+)|<Code>(\w+)</Code>|message: "([
 
 
 _UNCONDITIONAL: Final = (
-    "this service knows no conditional writes (If-None-Match), without which two nodes could replace each other's objects; "
-    "use one that does"
+    "this service does not support conditional writes (If-None-Match), which prevent nodes from overwriting each other's "
+    "objects; use one that does"
 )
-_READ_ONLY: Final = "this process may not write there; in a systemd unit, name the folder in ReadWritePaths="
+_READ_ONLY: Final = "the directory is read-only for this process; in a systemd unit, add it to ReadWritePaths="
 _PROBES: Final = "probe/"
 
 
@@ -79,7 +79,9 @@ class ObjectStore:
 
     def __init__(self, url: str, cluster: str, credentials: str = "environment", keys: ArchiveKeys = NO_KEYS) -> None:
         if not url or url not in ARCHIVE:
-            raise ConfigurationInvalid(f"{url!r} is no archive: {ARCHIVE}", field="archive", value=url, legal=ARCHIVE)
+            raise ConfigurationInvalid(
+                f"{url!r} is not a valid archive location; expected {ARCHIVE}", field="archive", value=url, legal=ARCHIVE
+            )
         self._url = url
         self._cluster = cluster
         self._keys = keys
@@ -162,7 +164,7 @@ class ObjectStore:
         except ArchiveDamaged:
             return Created.OTHER
         if there is None:
-            raise Unavailable(f"{self._url}: the store says that a new name is taken")
+            raise Unavailable(f"{self._url}: the store reported a conflict for an object that does not exist")
         return Created.THERE if there == body else Created.OTHER
 
     def names(self, prefix: str) -> list[str]:
@@ -255,7 +257,7 @@ class ObjectStore:
         if self._root is None:
             return self._remote
         if not self._root.is_dir():
-            raise self._unavailable(FileNotFoundError("there is no such folder"))
+            raise self._unavailable(FileNotFoundError("the directory does not exist"))
         return self._library.store.LocalStore(self._root, automatic_cleanup=True)  # removes empty directories
 
     def _make_durable(self, name: str) -> None:
@@ -301,7 +303,7 @@ def _library() -> Any:
         import obstore.store
     except ImportError as error:
         raise ConfigurationInvalid(
-            "an archive needs a package that is missing: pip install obstore", field="archive"
+            "the archive requires a package that is not installed: pip install obstore", field="archive"
         ) from error
     return obstore
 
@@ -328,8 +330,8 @@ def _keys(url: str) -> dict[str, str]:
             return first | {name.lower(): os.environ[name] for name in way}
     wanted = ", or ".join([" and ".join(way) for way in ways])
     raise ConfigurationInvalid(
-        f"{url} needs keys in the environment: {wanted}. With archive_credentials = 'machine' the cloud that the node runs in "
-        "gives them",
+        f"{url} requires credentials in the environment: {wanted}; to use the cloud instance's credentials instead, set "
+        "archive_credentials = 'machine'",
         field="archive",
         value=url,
     )

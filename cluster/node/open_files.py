@@ -55,8 +55,8 @@ def raise_limit() -> None:
     allowed = limit()
     if allowed < FEW:
         _log.warning(
-            "the system allows this process %(allowed)d open files, so it takes %(clients)d connections of clients; raise the "
-            "hard limit (LimitNOFILE of systemd, ulimit -Hn) for more",
+            "the open file limit is %(allowed)d, so this node accepts at most %(clients)d client connections; to accept "
+            "more, raise the hard limit (LimitNOFILE in systemd, ulimit -Hn)",
             log_event("files_few", allowed=allowed, clients=divide(allowed).clients),
         )
 
@@ -74,10 +74,10 @@ class Shortage:
             self._short = short
             if short:
                 _log.error(
-                    "%(kept)d of %(limit)d files that this process may open are kept for its own work, and all others are "
-                    "open: it takes no new connections; raise the hard limit (LimitNOFILE of systemd, ulimit -Hn)",
+                    "rejecting new connections: only the %(kept)d file descriptors reserved for internal use remain of "
+                    "%(limit)d; raise the hard limit (LimitNOFILE in systemd, ulimit -Hn)",
                     log_event("files_short", kept=kept(limit()), limit=limit()),
                 )
             else:
-                _log.warning("there are enough open files for new connections again", log_event("files_enough"))
+                _log.warning("file descriptors are available again; accepting new connections", log_event("files_enough"))
         return short

@@ -38,8 +38,8 @@ class OwnClock:
         if not self._wrong and abs(ahead_ms) > RESIGN_OFF_MS:
             self._wrong = True
             _log.warning(
-                "the clock of this machine is %(by)s %(direction)s those of the other nodes: set it (chrony, timedatectl); "
-                "until then this node leads nothing, and others may take it for dead",
+                "the clock of this machine is %(by)s %(direction)s the other nodes; until it is synchronized (chrony, "
+                "timedatectl), this node leads no shards and peers may consider it dead",
                 log_event(
                     "clock_wrong",
                     ahead_ms=round(ahead_ms),
@@ -49,4 +49,4 @@ class OwnClock:
             )
         elif self._wrong and abs(ahead_ms) < RIGHT_MS:
             self._wrong = False
-            _log.info("the clock of this machine is right again", log_event("clock_right"))
+            _log.info("the clock of this machine is synchronized again", log_event("clock_right"))

@@ -118,7 +118,9 @@ class PageMarker:
         active, shard, index, offset = _MARKER.unpack_from(self._page, 0)
         stack = os.pread(self.stack_file, STACK_BYTES_MAX, 0).decode(errors="replace")
         if stack:
-            _log.error("the last process was stuck, and was ended:\n%(stack)s", log_event("process_was_stuck", stack=stack))
+            _log.error(
+                "the previous process was killed because it was stuck:\n%(stack)s", log_event("process_was_stuck", stack=stack)
+            )
         os.ftruncate(self.stack_file, 0)
         if active != _ACTIVE:
             return

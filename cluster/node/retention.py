@@ -79,7 +79,7 @@ def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, st
                 return
         if deleted:
             _log.info(
-                "deleted %(deleted)d objects from the archive, which no moment of the last %(days)d days needs",
+                "deleted %(deleted)d objects from the archive that are not needed to restore the last %(days)d days",
                 log_event("archive_trimmed", deleted=deleted, days=days),
             )
     except Exception as error:
@@ -88,7 +88,7 @@ def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, st
 
 def _warn(error: Exception) -> None:
     _log.warning(
-        "the archive keeps outdated objects: %(why)s; archive_days = 0 keeps them all",
+        "cannot delete expired objects from the archive: %(why)s; to disable deletion, set archive_days = 0",
         log_event("archive_not_trimmed", why=error),
         exc_info=None if isinstance(error, ClusterError) else error,
     )
@@ -148,7 +148,9 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
 def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day: str) -> None:
     """Raise ArchiveDamaged if an object belongs to a foreign history, which could depend on any older object."""
     if not (known.has_shard(shard, day) and known.has_line(line)):
-        raise ArchiveDamaged(f"{name} has shard {shard} in line {line}, which this cluster does not know", object=name)
+        raise ArchiveDamaged(
+            f"{name} belongs to shard {shard} in log lineage {line}, which is unknown to this cluster", object=name
+        )
 
 
 def _needed(
@@ -205,5 +207,5 @@ def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:
                 return decode_parts(name, store.start(name, size), cluster)
             except ObjectGone:  # another node has just deleted it
                 return None
-    _warn(ArchiveDamaged(f"{name} cannot be read, so it stays, with any erased commands in it", object=name))
+    _warn(ArchiveDamaged(f"{name} cannot be read, so it is kept, including any erased commands in it", object=name))
     return None

@@ -195,14 +195,14 @@ class NodeSecurity:
                 raise
             if self._waiting is None:
                 _log.warning(
-                    "this node goes on with its old secrets until it can write the new ones: %(why)s",
+                    "cannot store the new secrets; this node keeps using the old ones for now: %(why)s",
                     log_event("secrets_not_saved", why=error.strerror),
                 )
             self._waiting = secrets
             return
         self._waiting = None
         _log.info(
-            "the secrets of this cluster were replaced, and this node has the new ones (number %(number)d)",
+            "the cluster's secrets were rotated; this node now uses the new ones (number %(number)d)",
             log_event("secrets_renewed", number=secrets.number),
         )
 
@@ -228,8 +228,8 @@ class ClientCertificate:
             self._newest = self._read()
         except (OSError, ValueError) as error:  # includes ssl.SSLError
             raise ConfigurationInvalid(
-                f"{config.client_certificate} and {config.client_key} are not a certificate chain and its key "
-                f"(PEM, not encrypted): {error}",
+                f"{config.client_certificate} and {config.client_key} must be a certificate chain and its unencrypted key in "
+                f"PEM format: {error}",
                 field="client_certificate",
             ) from None
         # Each renewal gets a new context, because an existing context keeps its old certificate if the key type differs.
@@ -257,7 +257,7 @@ class ClientCertificate:
         self.expires_s = expires_s(certificate)
         if self.expires_s < time.time():
             _log.error(
-                "clients refuse this node: the certificate in %(path)s has expired; renew it",
+                "the certificate in %(path)s has expired, so clients will reject this node; renew it",
                 log_event("client_certificate_expired", path=self._files[0]),
             )
         return context
@@ -269,12 +269,12 @@ class ClientCertificate:
             if now != self._versions:
                 self._newest, self._versions = self._read(), now
                 _log.info(
-                    "new connections of clients get the renewed certificate in %(path)s",
+                    "using the renewed certificate in %(path)s for new client connections",
                     log_event("client_certificate_renewed", path=self._files[0]),
                 )
         except (OSError, ValueError) as error:
             _log.warning(
-                "clients still get the old certificate, because the new one cannot be used: %(why)s",
+                "cannot load the new certificate; still using the old one: %(why)s",
                 log_event("client_certificate_wrong", why=error),
             )
 

@@ -29,7 +29,9 @@ try:
     from opentelemetry.sdk.util.instrumentation import InstrumentationScope
     from opentelemetry.trace import SpanContext, SpanKind, Status, StatusCode, TraceFlags
 except ImportError as error:
-    raise ConfigurationInvalid("traces need packages that are missing: pip install 'moot[traces]'", field="traces") from error
+    raise ConfigurationInvalid(
+        "tracing requires packages that are not installed: pip install 'moot[traces]'", field="traces"
+    ) from error
 
 PATH: Final = "/v1/traces"
 EVERY_MS: Final = 1_000.0
@@ -103,7 +105,7 @@ class _Exporter(OTLPSpanExporter):
         works = result is SpanExportResult.SUCCESS
         if works != self._works:
             self._works = works
-            told = "takes traces again" if works else "takes no traces; they are dropped"
+            told = "is accepting traces again" if works else "is not accepting traces; dropping them"
             _log.warning(f"%(collector)s {told}", log_event("traces_exported", collector=self._url, works=works))
         return result
 

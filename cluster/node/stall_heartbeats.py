@@ -93,6 +93,7 @@ class StallHeartbeater:
                 self.look()
             except Exception:
                 _log.exception(
-                    "heartbeats cannot be repeated, so a long step costs this node its shards", log_event("heartbeats_failed")
+                    "cannot resend heartbeats during stalls; a long step will now cause this node to lose leadership",
+                    log_event("heartbeats_failed"),
                 )
                 return

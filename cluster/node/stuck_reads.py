@@ -31,7 +31,7 @@ PAUSE_S: Final = 3600.0
 RECORDS_MAX: Final = 256
 _HEADER_BYTES: Final = 3
 """One byte for whether a read is running, and two for the length of its name."""
-_REFUSED: Final = "%(what)s of %(document)s is refused for %(pause_s)d s, or until new code is deployed: %(why)s"
+_REFUSED: Final = "%(what)s of %(document)s is quarantined for %(pause_s)d s, or until new code is deployed: %(why)s"
 _encode = msgspec.msgpack.Encoder().encode
 _log = logging.getLogger(__name__)
 
@@ -74,7 +74,7 @@ class StuckReads:
             left_s = record.until_s - self._wall_s()
             if left_s > 0:
                 QUARANTINE.add(record.read, aborted, left_s * 1000)
-                _log.error(_REFUSED, log_event("read_was_stuck", **_about(record.read, "it ended the process", left_s)))
+                _log.error(_REFUSED, log_event("read_was_stuck", **_about(record.read, "it crashed the process", left_s)))
 
     def close(self) -> None:
         QUARANTINE.detach(self)

@@ -77,7 +77,7 @@ class SystemDocumentClient:
         """Look up a node, even a removed one. Raises UnknownNode, or Unavailable if the registry does not exist yet."""
         nodes = self._core.metadata.current.nodes
         if not nodes:
-            raise Unavailable("this cluster is just being made", retry_after_ms=500)
+            raise Unavailable("this cluster is still bootstrapping", retry_after_ms=500)
         return registry.get(nodes, name)
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
@@ -104,7 +104,7 @@ class SystemDocumentClient:
             reply = await send_until_answered(self._ask, operation, keyed=False)
             await self.wait_for_version(msgspec.json.decode(reply.payload)["version"])
         except (OutcomeUnknown, Unavailable) as error:
-            raise Unavailable(f"this node does not know the newest decisions: {error.message}", retry_after_ms=1000) from None
+            raise Unavailable(f"cannot fetch the latest cluster metadata: {error.message}", retry_after_ms=1000) from None
 
     async def wait_for_version(self, version: int) -> None:
         """Wait until this node's metadata has reached `version`. Raises Unavailable on timeout."""
@@ -112,7 +112,9 @@ class SystemDocumentClient:
             if self._core.metadata.current.version >= version:
                 return
             await asyncio.sleep(VERSION_POLL_MS / 1000)
-        raise Unavailable("it is decided, but this node has not learned of it yet", applied=Applied.YES, retry_after_ms=1000)
+        raise Unavailable(
+            "the change is committed, but this node has not applied it yet", applied=Applied.YES, retry_after_ms=1000
+        )
 
 
 def refusal_of(refused: HandlerRefused) -> ClusterError:
@@ -147,7 +149,7 @@ async def send_until_answered(
         try:
             reply = await ask(operation, COMMAND_TIMEOUT_MS)
         except TimeoutError:
-            raise OutcomeUnknown(f"{operation.space}/{operation.key} did not answer in time") from None
+            raise OutcomeUnknown(f"{operation.space}/{operation.key} did not respond in time") from None
         failure = reply.failure
         if failure is None:
             return reply

@@ -153,7 +153,7 @@ class TracedCalls(OpenCalls):
         if operation.kind in _NAMES_CHANNEL:
             about["channel"] = operation.channel
         spans = self._tracing.traces.spans
-        assert spans is not None, "this node exports them"
+        assert spans is not None, "tracing must be enabled on this node"
         spans.append(Span(CALL, recorded[0], recorded[1][TRACE_BYTES:], since_ms, now_ms, about, error))
 
     def _new_trace(self) -> Context:

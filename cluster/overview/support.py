@@ -24,7 +24,7 @@ Created by moot {cluster.__version__}.
 
 status.json            the output of `moot status --json`
 NODE/settings.json     the settings of a node, without secrets
-NODE/metrics.txt       its metrics, as described in docs/metrics.md
+NODE/metrics.txt       its metrics, as described in docs/metrics-reference.md
 NODE/log.jsonl         the last lines of its log
 NODE/failures.json     failures of document code, each with its location and error type
 NODE/missing.txt       why files of this node are missing; attach its log yourself, after removing sensitive data

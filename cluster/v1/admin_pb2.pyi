@@ -1574,7 +1574,7 @@ class GetCountersResponse(_message.Message):
     """A counter that increases each time the node's process starts. All other counters then restart from zero."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """The node's Prometheus metrics by name, as listed in docs/metrics.md. A labeled metric has the key `name{label="value"}`.
+        """The node's Prometheus metrics by name, as in docs/metrics-reference.md. A labeled metric has the key `name{label="value"}`.
         Metrics without a known value are omitted.
         """
 

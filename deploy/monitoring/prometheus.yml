@@ -1,4 +1,4 @@
-# Prometheus for a secure cluster. docs/metrics.md says how to make moot.token and prometheus.toml.
+# Scrapes a secure cluster. docs/metrics.md explains how to create moot.token and prometheus.toml.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -89,7 +89,7 @@ async def test_a_cluster_is_unknown_until_its_shards_have_reported(tmp_path: Pat
         well(nodes)
         starting: list[Any] = [
             NotLeader("nobody leads shard 0"),
-            {"automatic": True, "standstill": "whoever leads shard 0 has not looked yet"},
+            {"automatic": True, "standstill": "the leader of shard 0 has not computed a plan yet"},
             {**SETTLED, "settled": False, "shards": [{"shard_id": 2, "state": "unknown"}]},
         ]
         for answer in starting:

@@ -56,7 +56,7 @@ async def test_commands_reach_the_archive_wait_for_nothing_and_come_back(tmp_pat
             await client.create("ledger", "a")
             await client.send("ledger", "a", "append", {"number": 4711})
         missed = await until(away, "status says that the archive is away, and behind")
-        assert "no such folder" in missed["findings"][0]["text"]
+        assert "directory does not exist" in missed["findings"][0]["text"]
 
         elsewhere.rename(folder)
 

@@ -116,7 +116,7 @@ async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveC
     live.local.start(n1)
     code, words = await ends(live, n1)
     assert code == Exit.OPERATOR
-    assert "removed from the cluster for good" in words
+    assert "permanently removed" in words
     assert n2.node_id not in {each.node_id for each in (await live.ask(n3, "ListNodes")).nodes}
 
 
@@ -178,7 +178,7 @@ async def test_a_node_transfers_its_leaderships_before_it_stops(live: LiveCluste
         leader = await live.leader_of("ledger", "rolled")
         assert await asyncio.to_thread(live.local.stop, leader)
         words = live.local.log_path(leader).read_text()
-        assert "handed over" in words
+        assert "transferred leadership" in words
         await load.flows()
         live.local.start(leader)
         await live.healthy()

@@ -37,7 +37,7 @@ async def check_python_can_be_forbidden(operator: Client, owner: Client, files: 
         await owner.admin("ConfigureSpace", space="counter", **only)
     for space in ("counter", "later"):
         assert (await operator.admin("ConfigureSpace", space=space, **only)).changed
-        with pytest.raises(InvalidBundle, match="takes WebAssembly only"):
+        with pytest.raises(InvalidBundle, match="only WebAssembly"):
             await operator.admin("DeploySpace", space=space, files=files)
     known = await owner.admin("GetSpaceSettings", space="counter")
     assert {each.name: each.value for each in known.settings}["code"] == '"wasm"'

@@ -86,7 +86,7 @@ async def test_operators_get_an_answer_an_error_or_the_word_that_none_comes(monk
     with pytest.raises(ZeroDivisionError):
         await reads.ask(lambda store: 1 / 0)
     monkeypatch.setattr(archive_reads, "PATIENCE_S", 0.0)
-    with pytest.raises(Unavailable, match="does not answer"):
+    with pytest.raises(Unavailable, match="did not respond"):
         await reads.ask(lambda store: away.wait())
     away.set()
     reads.stop()

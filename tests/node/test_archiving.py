@@ -110,7 +110,7 @@ async def test_a_store_that_hangs_is_told_and_gets_each_object_once(begun, monke
     rig = begun(Created.THERE, Created.THERE)
     rig.open.clear()
     await rig.ship("a")
-    assert "no answer" in rig.uploads.trouble
+    assert "no response" in rig.uploads.trouble
     rig.uploads.tick(rig.uploads.deadline_ms)
     monkeypatch.setattr(archiving, "PATIENCE_S", 60)
     rig.open.set()

@@ -90,7 +90,7 @@ def test_a_renewed_certificate_that_cannot_be_used_is_named_and_the_old_one_stay
     Path(config.client_certificate).write_text("half a file")
     certificate.renew()
     assert seen_by_a_client(certificate.context) == first
-    assert "old certificate" in caplog.text
+    assert "still using the old one" in caplog.text
     second = write(config, ec.generate_private_key(ec.SECP256R1()))
     certificate.renew()
     assert seen_by_a_client(certificate.context) == second
@@ -108,5 +108,5 @@ def test_an_encrypted_key_is_refused_without_asking_for_its_password(config: Nod
     Path(config.client_key).write_bytes(
         key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"secret"))
     )
-    with pytest.raises(ConfigurationInvalid, match="not encrypted"):
+    with pytest.raises(ConfigurationInvalid, match="unencrypted key"):
         ClientCertificate(config)

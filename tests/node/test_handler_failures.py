@@ -23,7 +23,7 @@ def test_the_log_names_an_error_as_the_client_does_and_counts_the_rest(caplog):
     fail(4, "77aa")
     assert [(each.args["request"], each.args["before"]) for each in caplog.records] == [("e0", 0), ("e4", 3)]
     assert "Ann" not in caplog.text
-    assert "(error e4 of trace 77aa, 3 more since" in caplog.text
+    assert "(error e4 of trace 77aa, 3 earlier failures" in caplog.text
     assert (failures.by_space, len(failures.recent)) == ({"shop": 5}, 5)
 
 

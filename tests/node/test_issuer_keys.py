@@ -218,18 +218,18 @@ async def test_wrong_issuers_are_refused_by_their_cause_and_change_nothing(monke
         moved = f"302 Found\r\nlocation: {elsewhere.base}/keys\r\ncontent-length: 0\r\n\r\n".encode()
         large = b"200 OK\r\ncontent-length: %d\r\n\r\n" % (2 * KEY_SET_BYTES_MAX) + b" " * 2 * KEY_SET_BYTES_MAX
         cases: list[tuple[Any, Any, str]] = [
-            (found | {"issuer": issuer.base}, {}, "calls itself"),
-            (found | {"issuer": f"{issuer.base}/{{tenantid}}/v2.0"}, {}, "with the id of your tenant"),
-            (b"200 OK\r\ncontent-length: 2\r\n\r\nhi", {}, "no description of an issuer"),
-            (b'200 OK\r\ncontent-length: 14\r\n\r\n{"issuer":"\xff"}', {}, "no description of an issuer"),
-            (moved, {}, "openid-configuration answers with status 302"),
-            (found | {"jwks_uri": f"http{elsewhere.base[5:]}/keys"}, {}, "begins with https://"),
-            (found | {"jwks_uri": f"http{elsewhere.base[5:]}/keys"}, {}, "name that with --ca FILE"),
+            (found | {"issuer": issuer.base}, {}, "identifies itself"),
+            (found | {"issuer": f"{issuer.base}/{{tenantid}}/v2.0"}, {}, "multi-tenant"),
+            (b"200 OK\r\ncontent-length: 2\r\n\r\nhi", {}, "not a valid discovery document"),
+            (b'200 OK\r\ncontent-length: 14\r\n\r\n{"issuer":"\xff"}', {}, "not a valid discovery document"),
+            (moved, {}, "openid-configuration returned status 302"),
+            (found | {"jwks_uri": f"http{elsewhere.base[5:]}/keys"}, {}, "must begin with https://"),
+            (found | {"jwks_uri": f"http{elsewhere.base[5:]}/keys"}, {}, "with --ca FILE"),
             (found, moved, "status 302"),
             (found, b"500 Oops\r\ncontent-length: 0\r\n\r\n", "status 500"),
-            (found, large, f"more than {KEY_SET_BYTES_MAX} bytes"),
+            (found, large, f"exceeds {KEY_SET_BYTES_MAX} bytes"),
             (found, {"keys": []}, "HS256"),
-            (found, b"\0\0\0", "does not speak HTTP"),
+            (found, b"\0\0\0", "not valid HTTP"),
         ]
         for description, keys, told in cases:
             issuer.pages = {"/.well-known/openid-configuration": description, "/keys": keys}
@@ -239,7 +239,7 @@ async def test_wrong_issuers_are_refused_by_their_cause_and_change_nothing(monke
             await fetch_keys(f"{issuer.base}/")
         issuer.pages["/keys"] = None
         monkeypatch.setattr(issuer_keys, "TIMEOUT_S", 0.2)
-        with pytest.raises(InvalidRequest, match="no whole answer"):
+        with pytest.raises(InvalidRequest, match="no complete response"):
             await fetch_keys(f"{issuer.base}/", issuer.ca)
         assert elsewhere.asked == []
     assert node.cluster.access.authorities == ()

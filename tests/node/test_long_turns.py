@@ -37,9 +37,9 @@ def test_a_long_turn_is_logged_once_and_later_ones_are_counted(caplog: pytest.Lo
         look_from_another_thread(turns, began_ms + 200)
         turns.end(began_ms + 600)
     first, second = caplog.messages
-    assert first.startswith("a turn took 600 ms")
+    assert first.startswith("a turn blocked the node for 600 ms")
     assert "(" not in first
-    assert second.endswith("(long turns since the last such line: 2)")
+    assert second.endswith("(earlier slow turns not logged: 2)")
 
 
 def test_short_turns_are_neither_logged_nor_looked_at(caplog: pytest.LogCaptureFixture) -> None:

@@ -1,10 +1,9 @@
-"""Metrics of a real node, and what is written about them."""
+"""The metrics that a real node exports."""
 
 from __future__ import annotations
 
 import asyncio
 import math
-import re
 import urllib.request
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,17 +15,10 @@ from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
 from cluster.node.call_times import CallTimes
 from cluster.node.labelled_metrics import LABELLED
-from cluster.node.metrics import HISTOGRAMS, NodeCollector
+from cluster.node.metrics import NodeCollector
 from cluster.node.node_metrics import COUNTERS, GAUGES
 from tests.listening import TIMEOUT_S
 from tests.transport.recorder import free_port
-
-METRICS_PAGE = Path(__file__).parents[2] / "docs/metrics.md"
-
-
-def test_every_metric_is_described_in_the_manual() -> None:
-    rows = dict(re.findall(r"^\| `(moot_\w+)` \| (.+) \|$", METRICS_PAGE.read_text(), re.MULTILINE))
-    assert rows == {**GAUGES, **COUNTERS, **HISTOGRAMS, **{name: text for name, (_, text) in LABELLED.items()}}
 
 
 def read(port: int) -> dict[str, float]:

@@ -221,7 +221,7 @@ def test_a_folder_that_is_not_there_is_never_made(tmp_path):
     """It may be a disk that is not mounted yet."""
     store = ObjectStore(f"file://{tmp_path}/my%20disk", "c1")
     for call in (lambda: store.create("a", b""), lambda: store.read("a"), lambda: store.names(""), store.clusters):
-        with pytest.raises(Unavailable, match="no such folder"):
+        with pytest.raises(Unavailable, match="directory does not exist"):
             call()
     (tmp_path / "my disk").mkdir()
     assert store.create("a", b"") is Created.NEW
@@ -341,7 +341,7 @@ def test_a_service_without_conditional_writes_is_named_as_the_cause(monkeypatch,
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
         if mode:
             monkeypatch.setenv("AWS_CONDITIONAL_PUT", mode)
-        with pytest.raises(Unavailable, match="this service knows no conditional writes"):
+        with pytest.raises(Unavailable, match="does not support conditional writes"):
             ObjectStore("s3://bucket/x", "c1").create("a", b"")
         server.shutdown()
 
@@ -392,7 +392,7 @@ def test_a_name_that_is_taken_and_not_there_is_no_success(monkeypatch):
 
     monkeypatch.setattr(library, "from_url", lambda url, **options: Store())
     store = ObjectStore("s3://bucket", "c1")
-    with pytest.raises(Unavailable, match="a new name is taken"):
+    with pytest.raises(Unavailable, match="reported a conflict"):
         store.create("a", b"x")
 
 
@@ -403,7 +403,7 @@ def test_a_name_that_is_taken_and_not_there_is_no_success(monkeypatch):
     "url", ["", "backups", "s3:/bucket", "ftp://host/x", "s3://key:secret@bucket/x", "file://host", "s3://b?x"]
 )
 def test_what_is_no_archive_is_refused(url):
-    with pytest.raises(ConfigurationInvalid, match="is no archive: a folder as /path"):
+    with pytest.raises(ConfigurationInvalid, match=r"not a valid archive location.*/path"):
         ObjectStore(url, "c1")
 
 

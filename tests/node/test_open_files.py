@@ -75,7 +75,7 @@ async def test_more_sockets_than_a_node_may_open_do_not_end_it(tmp_path: Path) -
         await until(serves, "the node serves clients beside silent sockets")
         assert len(os.listdir(f"/proc/{node.pid}/fd")) < FILES
         said = (tmp_path / "log").read_text()
-        assert f"allows this process {FILES} open files" in said
+        assert f"open file limit is {FILES}," in said
         assert "Too many open files" not in said
     finally:
         for writer in opened:

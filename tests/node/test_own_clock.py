@@ -35,7 +35,7 @@ def test_a_wrong_clock_is_logged_once_and_once_more_when_it_is_right(
     clocks.note(0.0, TRUE_MS)
     for _ in range(3):
         own.look(nodes=3)
-    assert caplog.messages[1:] == ["the clock of this machine is right again"]
+    assert caplog.messages[1:] == ["the clock of this machine is synchronized again"]
 
 
 @pytest.mark.parametrize(

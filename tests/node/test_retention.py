@@ -207,7 +207,7 @@ def test_nothing_is_deleted_beside_another_history(
     else:
         part = part_of(shard, UNFORKED.forked(5) if line else UNFORKED, 10, 9)
         folder.create(log_name(written.now_ms - DAYS * DAY_MS, "n9", 1, 1), encode_log(CLUSTER, 1, [(part, [])]))
-    assert_refused(written, folder, f"shard {shard} in line {line}, which this cluster does not know")
+    assert_refused(written, folder, f"shard {shard} in log lineage {line}, which is unknown")
 
 
 def assert_refused(written: Written, folder: ObjectStore, why: str) -> None:
@@ -297,7 +297,7 @@ def test_remains_of_a_base_go_and_what_cannot_be_read_stays(
     (tmp_path / CLUSTER / log).write_bytes(b"MOOT\1" + b"\xff" * 100)
     (tmp_path / CLUSTER / empty).write_bytes(b"")
     assert outdated(written, folder) == [name for name in names if name not in (end, log, empty)]
-    assert f"{log} cannot be read, so it stays" in caplog.text
+    assert f"{log} cannot be read, so it is kept" in caplog.text
 
 
 # -- whose turn it is ------------------------------------------------------------------------------------------------

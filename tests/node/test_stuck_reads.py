@@ -43,7 +43,7 @@ def test_the_read_is_refused_in_its_document_and_code_for_a_pause_that_doubles(s
     assert not is_refused(BEST)
     reads.begin(BEST)
     start(wall_s=PAUSE_S)
-    assert "refused for 7200 s" in caplog.text
+    assert "quarantined for 7200 s" in caplog.text
 
 
 def test_after_a_second_document_it_is_refused_in_all(start):

@@ -1,20 +1,24 @@
-"""The CLI reference and the gRPC reference are up to date and complete."""
+"""The CLI, gRPC and metrics references are up to date and complete."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-from cluster.cli import commands_page
+from cluster.cli import commands_page, metrics_page
 from cluster.cli.app import COMMANDS
 from cluster.cli.lazy import Group
 from cluster.cli.markdown import inline
+from cluster.node.labelled_metrics import LABELLED
+from cluster.node.metrics import HISTOGRAMS
+from cluster.node.node_metrics import COUNTERS, GAUGES
 from cluster.v1 import admin_pb2, documents_pb2
 from proto import reference
 
 ROOT = Path(__file__).parents[2]
 CLI = (ROOT / "docs" / "cli.md").read_text()
 GRPC = (ROOT / "docs" / "grpc-reference.md").read_text()
+METRICS = (ROOT / "docs" / "metrics-reference.md").read_text()
 
 
 def test_cli_reference_is_up_to_date() -> None:
@@ -41,6 +45,14 @@ def test_grpc_reference_has_every_method_and_field() -> None:
         members |= {name: enum.values for name, enum in file.enum_types_by_name.items()}
         for name, declared in members.items():
             assert re.findall(r"^\| `(\w+)`", sections[name], flags=re.MULTILINE) == [each.name for each in declared]
+
+
+def test_metrics_reference_is_up_to_date() -> None:
+    assert metrics_page.page() == METRICS, "run `make pages`"
+
+
+def test_metrics_reference_has_every_metric() -> None:
+    assert re.findall(r"^\| `(moot_\w+)`", METRICS, flags=re.MULTILINE) == [*GAUGES, *COUNTERS, *HISTOGRAMS, *LABELLED]
 
 
 def test_make_pages_regenerates_every_generated_page() -> None:

@@ -38,7 +38,7 @@ async def add_authority(context: AdminContext, request: Row) -> Row:
     security_of(context)
     if request["anonymous"]:
         if request["issuer"]:
-            raise InvalidRequest("who comes without a token has no issuer")
+            raise InvalidRequest("an anonymous authority cannot have an issuer")
         return await decide(context, {"do": "add_anonymous", **{name: request[name] for name in ("name", "spaces", "reason")}})
     if request["issuer"]:
         from cluster.node.issuer_keys import fetch_keys  # not needed in a plain cluster
@@ -46,15 +46,15 @@ async def add_authority(context: AdminContext, request: Row) -> Row:
 
         url, given = request["issuer"], request["keys"]
         if not url.startswith(("https://", "http://")):
-            raise InvalidRequest(f"an issuer has an address, such as https://login.example/, and {url!r} is none")
+            raise InvalidRequest(f"the issuer must be a URL such as https://login.example/, not {url!r}")
         if not request["audience"]:
             raise InvalidRequest(
-                "for whom are the tokens of this issuer? Without an audience those for any other service count too"
+                "an issuer requires an audience; without one, its tokens for any other service would also be accepted"
             )
         keys = read_key_set(given) if given else await fetch_keys(url, request["ca"])
         login = {name: request[name] for name in _OF_LOGIN if request.get(name)}  # older nodes do not know these fields
         if login:
-            check_releases(context, "say how pages log in")
+            check_releases(context, "configure browser login")
         more = {"url": url, "keys": keys, "fetched": not given, **{name: request[name] for name in _OF_ISSUER}, **login}
         return await decide(context, {"do": "add_issuer", "name": request["name"], **more})
     return await decide(context, {"do": "add_authority", "name": request["name"], "reason": request["reason"]})
@@ -70,7 +70,7 @@ async def remove_authority(context: AdminContext, request: Row) -> Row:
 async def grant_role(context: AdminContext, request: Row) -> Row:
     """AdminService.GrantRole."""
     if request["authority"]:
-        check_releases(context, "let anybody act for others")
+        check_releases(context, "grant the delegate role")
     return await decide(context, {"do": "grant", **_granted(request)})
 
 
@@ -84,17 +84,22 @@ async def create_token(context: AdminContext, request: Row) -> Row:
     security = security_of(context)
     who = Principal.parse(request["principal"])
     if who.authority in RESERVED_AUTHORITIES:
-        raise InvalidRequest(f"the authority {who.authority!r} is the cluster's own; name one of people: alice@staff")
+        raise InvalidRequest(f"the authority {who.authority!r} is reserved for the cluster; use another one, as in alice@staff")
     authority = known_access(context).authority(who.authority)
     if authority is None:
-        raise InvalidRequest(f"this cluster has no authority {who.authority!r}: moot authority add {who.authority} --cluster")
+        raise InvalidRequest(
+            f"this cluster has no authority {who.authority!r}; add it with: moot authority add {who.authority} --cluster"
+        )
     if authority.anonymous is not None:
-        raise InvalidRequest(f"whoever has no token is {ANYONE}@{who.authority}, and nobody else is: name another authority")
+        raise InvalidRequest(
+            f"cannot create a token for the anonymous authority, whose only principal is {ANYONE}@{who.authority}; use "
+            "another authority"
+        )
     if authority.issuer is not None:
         raise InvalidRequest(f"users of {who.authority} get their tokens from {authority.issuer.url}, not from the cluster")
     ttl_s = request["duration_ms"] // 1000
     if not 1 <= ttl_s <= TOKEN_S_MAX:
-        raise InvalidRequest("a token is valid for 1 s to 365 days")
+        raise InvalidRequest("the lifetime of a token must be between 1 s and 365 days")
     for space in request["spaces"]:
         check_space(space)
     now_s = max(int(time.time()), known_access(context).revoked_until_s(str(who)) + 1)
@@ -130,7 +135,7 @@ async def create_invitation(context: AdminContext, request: Row) -> Row:
 
     security = security_of(context)
     if not INVITATION_MS_MIN <= request["duration_ms"] <= INVITATION_MS_MAX:
-        raise InvalidRequest("an invitation can be used for a minute to 7 days")
+        raise InvalidRequest("the lifetime of an invitation must be between 1 minute and 7 days")
     invitation = Invitation.create(security.authority_fingerprint)
     expires_ms = _cluster_ms(context) + request["duration_ms"]
     await decide(context, {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms, **_room(context)})
@@ -148,7 +153,7 @@ def _room(context: AdminContext) -> Row:
     kept = [each.expires_ms for each in known_access(context).invitations if each.expires_ms > _by_the_clocks(context, now_ms)]
     if len(kept) < INVITATIONS_MAX or min(kept) > now_ms:
         return {}
-    check_releases(context, "forget invitations that have ended")
+    check_releases(context, "remove expired invitations")
     return {"cluster_ms": now_ms}
 
 
@@ -194,7 +199,7 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
     if access.secure and not access.allows(who, Role.OPERATOR):
         owned = [space for space in context.core.metadata.current.spaces if access.allows(who, Role.OWNER, space.name)]
         if not any(each.code_hash == request["code_hash"] for space in owned for each in space.walked):
-            raise PermissionDenied(f"{principal} owns no space with this code", role="operator")
+            raise PermissionDenied(f"{principal} does not own a space with this code", role="operator")
     return await spaces.get_bundle(context, request)
 
 
@@ -217,8 +222,8 @@ def security_of(context: AdminContext) -> Security:
     """Return the node's security state. Raises InvalidRequest in a plain cluster."""
     if context.security is None:
         raise InvalidRequest(
-            "this cluster is plain: nobody proves who they are, so there is nothing to manage. A secure one is made from the "
-            "start: `moot up --secure` on one machine, `moot node start --init` on several"
+            "this is a plain cluster, which has no authentication or access control; create a secure cluster with `moot up "
+            "--secure` on one machine, or `moot node start --init` on several"
         )
     return context.security
 
@@ -234,7 +239,7 @@ def _granted(request: Row) -> Row:
     """Convert a grant or revocation to the system document's format. Raises InvalidRequest."""
     role = Role.__members__.get(request["role"].removeprefix(_ROLE_PREFIX))
     if role is None:
-        raise InvalidRequest("a role is observer, operator, owner or delegate")
+        raise InvalidRequest("the role must be observer, operator, owner or delegate")
     message = {
         "principal": request["principal"],
         "role": role.value,

@@ -25,7 +25,7 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     space, metadata = request["space"], context.core.metadata
     metadata.space(space)
     if space == ACCOUNTS:
-        raise InvalidRequest("the space of all accounts has none itself")
+        raise InvalidRequest("the built-in space for accounts cannot have a balance")
     if metadata.find_space(ACCOUNTS) is None:
         code: Row = {"bundle": from_path(ACCOUNT).encode(), "files": [], "plan": None}
         await spaces.deploy_space(context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code})
@@ -35,7 +35,9 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     try:
         return {"balance": await _balance(context, space)}
     except ClusterError as error:  # the original error implies that nothing changed, so the caller would pay again
-        raise Unavailable(f"it is paid, but the balance cannot be read now: {error.message}", applied=Applied.YES) from error
+        raise Unavailable(
+            f"the payment was recorded, but the balance cannot be read now: {error.message}", applied=Applied.YES
+        ) from error
 
 
 async def get_usage(context: AdminContext, request: Row) -> Row:

@@ -36,18 +36,18 @@ async def cause_fault(context: AdminContext, request: Row, principal: str) -> Ro
     fault, duration_ms, peers = request["fault"], request["duration_ms"], request["peers"]
     what = fault.removeprefix("NODE_FAULT_").lower()
     if fault not in ALLOWED[context.chaos]:
-        allowed = f"its setting `chaos`, for staging clusters, is {context.chaos}"
+        allowed = f"its setting `chaos`, intended for staging clusters, is {context.chaos}"
         raise InvalidRequest(f"{context.core.node} does not allow the fault {what}: {allowed}")
     if duration_ms > DURATION_MS_MAX:
-        raise InvalidRequest(f"a fault lasts for {DURATION_MS_MAX} ms at most")
+        raise InvalidRequest(f"the duration of a fault must be at most {DURATION_MS_MAX} ms")
     if duration_ms and fault in (CUT, DELAY) and not peers:
-        raise InvalidRequest(f"the fault {what} needs the names of peers")
+        raise InvalidRequest(f"the fault {what} requires at least one peer")
     if unknown := set(peers) - {status.node for status in context.nodes()}:
         raise InvalidRequest(f"there is no node {min(unknown)}")
     if duration_ms:
         whom = f" to {', '.join(peers)}" if peers else ""
         _log.warning(
-            "%(principal)s lets this node fail: %(fault)s%(whom)s for %(duration_ms)d ms",
+            "%(principal)s injected a fault: %(fault)s%(whom)s for %(duration_ms)d ms",
             log_event("fault_caused", principal=principal, fault=fault, whom=whom, duration_ms=duration_ms),
         )
         delay_s = request["delay_ms"] / 1000 if fault == DELAY else NOTHING_PASSES

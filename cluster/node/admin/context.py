@@ -175,7 +175,9 @@ def find_shard(known: ShardMap, number: int) -> Shard:
     shard = known.get(ShardId(number))
     if shard is None:
         highest = max(each.shard for each in known.shards)
-        raise UnknownShard(f"there is no shard {number}; there are {len(known.shards)}, the highest is {highest}")
+        raise UnknownShard(
+            f"there is no shard {number}; the cluster has {len(known.shards)} shards, and the highest is {highest}"
+        )
     return shard
 
 
@@ -191,14 +193,14 @@ def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
 def no_replica(core: NodeCore, shard: ShardId) -> NoReplica:
     """Return the error for a request that requires a local replica of the shard."""
     holders = ",".join(place.node for place in core.router.map.shard(shard).replicas)
-    return NoReplica(f"node {core.node} has no replica of shard {shard}; {holders} have", holders=holders)
+    return NoReplica(f"node {core.node} has no replica of shard {shard}; its replicas are on {holders}", holders=holders)
 
 
 def named_document(request: Row) -> DocumentId:
     """Return the document that a request names. Raises InvalidRequest."""
     document = request["document"]
     if document is None:
-        raise InvalidRequest("a document must be named")
+        raise InvalidRequest("the request must specify a document")
     return DocumentId(document["space"], document["key"])
 
 
@@ -216,7 +218,9 @@ async def wait_until(holds: Callable[[], bool]) -> None:
         if holds():
             return
         await asyncio.sleep(POLL_MS / 1000)
-    raise Unavailable("it is under way, and takes longer than expected", applied=Applied.UNKNOWN, retry_after_ms=1_000)
+    raise Unavailable(
+        "the operation is still in progress, and is taking longer than expected", applied=Applied.UNKNOWN, retry_after_ms=1_000
+    )
 
 
 async def make_durable(context: AdminContext) -> None:

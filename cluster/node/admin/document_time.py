@@ -12,7 +12,7 @@ async def set_document_speed(context: AdminContext, request: Row) -> Row:
     """AdminService.SetDocumentSpeed. Raises InvalidRequest."""
     speed = request["speed_percent"] / 100
     if not SLOWEST <= speed <= SLEWED:
-        raise InvalidRequest(f"speed_percent is from {SLOWEST:.0%} to {SLEWED:.0%}, not {speed:.0%}")
+        raise InvalidRequest(f"speed_percent must be between {SLOWEST:.0%} and {SLEWED:.0%}, not {speed:.0%}")
     context.core.slow_documents(speed)
     return {}
 

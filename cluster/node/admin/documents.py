@@ -68,7 +68,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     """AdminService.ReadHistory: return a document's commands as stored on this node."""
     document = named_document(request)
     if request["epoch"] > EPOCH_MAX or request["from_index"] > INTEGER_MAX:
-        raise InvalidRequest(f"an epoch is at most {EPOCH_MAX}, and an index {INTEGER_MAX}")
+        raise InvalidRequest(f"the epoch must be at most {EPOCH_MAX}, and the index at most {INTEGER_MAX}")
     replica = _replica_of(context, document)
     live = await context.code.run_long(lambda: replica.cache.get(document.space, document.key))
     store = HistoryStore(context.engine, replica.id)
@@ -86,7 +86,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     older, trouble = NOTHING_OLDER, ""
     if request["archived"] and begins is not None and (not start or (epoch, start) < begins):
         own = store.first(document)
-        assert own is not None, "there is a first one"
+        assert own is not None, "a history with bounds must have a first row"
         if is_cut(own.body):
             older, trouble = await _read_older(context, document, own, epoch, start, limit)
         epochs, earliest = sorted({*older.epochs, *epochs}), older.earliest or earliest
@@ -130,7 +130,7 @@ def _needs_pack(store: HistoryStore, live: LiveDocument, request: Row) -> bool:
 async def _packed_history(context: AdminContext, live: LiveDocument) -> HistoryStore:
     """Return a cold document's history as it will be once the document is loaded again. Raises Unavailable."""
     if context.read_archive is None:
-        raise Unavailable(f"the last command of {live.id} is in the archive, and this node has none")
+        raise Unavailable(f"the last command of {live.id} is in the archive, but this node has no archive configured")
     try:
         history: HistoryStore = await context.read_archive(partial(read_packed, context.cluster_id, live.id, live.pack))
     except (Unavailable, ArchiveDamaged) as error:
@@ -280,7 +280,7 @@ def _document_to_change(request: Row) -> DocumentId:
     check_space(document.space)
     check_key(document.key)
     if document.space == SYSTEM_SPACE:
-        raise InvalidName(f"the space {SYSTEM_SPACE} holds the cluster's decisions: they are not changed by hand")
+        raise InvalidName(f"the space {SYSTEM_SPACE} holds the cluster metadata and cannot be changed directly")
     return document
 
 

@@ -45,9 +45,9 @@ async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_docume
     if standing is None or leaving or decommissioned:  # repeating a completed decommission succeeds
         return _standing_row(core, node, [], changed=False)
     if not node.belongs:
-        raise NodeRemoved(f"node {name} was removed from the cluster for good", node=name)
+        raise NodeRemoved(f"node {name} was permanently removed from the cluster", node=name)
     if standing is Standing.REMOVED and not request["dry_run"]:
-        raise InvalidRequest(f"a node is removed when nothing is left on it: moot node decommission {name}")
+        raise InvalidRequest(f"a node cannot be removed directly; decommission it with: moot node decommission {name}")
     blockers = _blockers(core, nodes, node, standing)
     if blockers or request["dry_run"]:
         return _standing_row(core, node, blockers, changed=False)
@@ -94,11 +94,12 @@ async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClie
             try:
                 await system_document.send("node", {"do": "standing", "node": node, "standing": Standing.REMOVED})
                 _log.info(
-                    "node %(peer)s holds nothing any more and is removed from the cluster", log_event("node_removed", peer=node)
+                    "removed node %(peer)s from the cluster, because it has no replicas left",
+                    log_event("node_removed", peer=node),
                 )
             except ClusterError as error:
                 _log.info(
-                    "node %(peer)s is not removed yet: %(why)s", log_event("node_not_removed", peer=node, why=error.message)
+                    "cannot remove node %(peer)s yet: %(why)s", log_event("node_not_removed", peer=node, why=error.message)
                 )
 
 

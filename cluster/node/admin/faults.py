@@ -86,7 +86,7 @@ def _lagging(context: AdminContext) -> Iterator[Row]:
             "raft_index": each.last + 1,
             "offset": 0,
             "document": None,
-            "cause": f"it lacks entries and does not take them from its leader on {context.core.node}",
+            "cause": f"it is behind and is not accepting entries from its leader on {context.core.node}",
             "node_id": each.node,
             "kind": "lagging",
         }
@@ -97,8 +97,8 @@ def _replacement_of(core: NodeCore, shard: ShardId) -> str:
     if core.recovery.is_needed(shard):
         return "it was the only voter, so its shard must be recovered"
     if (replica := core.replicas.get(shard)) is None:
-        return "its shard's leader replaces it once a majority of the other voters is there"
-    return f"replica {replica.replica} learns in its place"
+        return "the shard's leader will replace it once a majority of the other voters is available"
+    return f"replica {replica.replica} is catching up to replace it"
 
 
 async def poison_command(context: AdminContext, request: Row) -> Row:
@@ -112,7 +112,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
     if shard == SYSTEM_SHARD or core.router.map.get(shard) is None:
         raise InvalidRequest(f"shard {shard} has no commands that can be isolated")
     if len(reason) > REASON_CHARACTERS_MAX:
-        raise InvalidRequest(f"a reason has at most {REASON_CHARACTERS_MAX} characters, not {len(reason)}")
+        raise InvalidRequest(f"the reason must be at most {REASON_CHARACTERS_MAX} characters, not {len(reason)}")
     replica = core.replicas.get(shard)
     if replica is None:
         raise _not_halted(core, shard, index, offset)
@@ -129,7 +129,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
     await wait_until(settled)
     if (logged := replica.isolations.find(index, offset, replica.raft.commit_index)) is not None:
         if logged.abort is not None:
-            raise NotHalted(f"command {offset} of entry {index} is aborted, so it needs no isolation")
+            raise NotHalted(f"command {offset} of entry {index} was already aborted, so it does not need to be isolated")
         return {"document": {"space": logged.space, "key": logged.key}, "epoch": logged.epoch}
     for parked in replica.cache.parked.values():
         if parked.command == (index, offset):
@@ -150,8 +150,8 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
 
 def _not_halted(core: NodeCore, shard: ShardId, index: int, offset: int) -> InvalidRequest:
     return InvalidRequest(
-        f"shard {shard} has not halted at command {offset} of entry {index} on node {core.node}; "
-        "ask a node where it has (`moot status` says which)"
+        f"shard {shard} has not halted at command {offset} of entry {index} on node {core.node}; use a node on which it has "
+        "halted (see `moot status`)"
     )
 
 
@@ -165,8 +165,8 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
             listed = await call_node(context.ask_node, node, "ListHalted", {}, str(OPERATOR))
         except ClusterError as error:
             raise IsolationUnsafe(
-                f"{node} does not answer, and may have acknowledged the command. Isolation without it needs release 0.4 on "
-                f"{', '.join(context.core.halts.old_peers)}",
+                f"{node} is not responding and may have acknowledged the command; isolating the command without it requires "
+                f"release 0.4 on {', '.join(context.core.halts.old_peers)}",
                 nodes=node,
             ) from error
         rows = [row for row in listed["halted"] if (row["shard_id"], row["node_id"]) == (replica.id, node)]

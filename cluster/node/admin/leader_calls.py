@@ -75,7 +75,7 @@ class LeaderCalls:
         try:
             reply = await self._ask(operation, LEADER_TIMEOUT_MS, shard)
         except TimeoutError:
-            raise OutcomeUnknown(f"the leader of shard {shard} did not answer in time") from None
+            raise OutcomeUnknown(f"the leader of shard {shard} did not respond in time") from None
         if reply.failure is not None:
             raise error_of(reply.failure)
         return reply.payload
@@ -89,16 +89,18 @@ class LeaderCalls:
         try:
             handler = self._handlers.get(operation.channel)
             if handler is None:
-                raise InvalidRequest(f"this node does not know {operation.channel}")
+                raise InvalidRequest(f"this node does not support the method {operation.channel}")
             payload = await handler(operation.payload)
             if len(payload) > ANSWER_BYTES_MAX:
-                raise TooLarge(f"the answer has {len(payload)} bytes: ask for less", limit="answer_bytes_max")
+                raise TooLarge(
+                    f"the response is too large ({len(payload)} bytes); request fewer items", limit="answer_bytes_max"
+                )
             reply = Reply(operation.id, payload=Unredacted(payload))
         except ClusterError as error:
             reply = Reply(operation.id, failure=failure_of(error))
         except Exception as error:  # a node of another release may send a request that this one cannot handle
             _log.exception(
-                "a call of another node failed: %(channel)s", log_event("peer_call_failed", channel=operation.channel)
+                "a call forwarded by another node failed: %(channel)s", log_event("peer_call_failed", channel=operation.channel)
             )
             reply = Reply(operation.id, failure=failure_of(InvalidRequest(f"the call failed: {type(error).__name__}")))
         self._loop.answer_control(stream, reply)

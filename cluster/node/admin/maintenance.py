@@ -32,7 +32,7 @@ RETRY_AFTER_MS: Final = 1_000
 async def set_maintenance(context: AdminContext, request: Row) -> Row:
     """AdminService.SetMaintenance. Raises ClusterError, with nothing changed unless it is OutcomeUnknown."""
     if not 0 <= request["duration_ms"] <= DURATION_MS_MAX:
-        raise InvalidRequest("maintenance lasts a day at most; a node that is away for longer is drained or decommissioned")
+        raise InvalidRequest("maintenance can last at most one day; for a longer outage, drain or decommission the node")
     typed = msgspec.convert(request, SetMaintenanceRequest)
     response = await context.leaders.call(SET_MAINTENANCE, SYSTEM_SHARD, typed)
     return to_row(response)
@@ -44,7 +44,7 @@ async def set_maintenance_as_leader(context: AdminContext, request: SetMaintenan
     serving_replica(core, SYSTEM_SHARD)
     node = context.system_document.registered_node(request.node_id)
     if not node.belongs:
-        raise NodeRemoved(f"node {node.node} was removed from the cluster for good", node=node.node)
+        raise NodeRemoved(f"node {node.node} was permanently removed from the cluster", node=node.node)
     now_ms = context.wall_ms()
     settings = core.metadata.current.placement
     ends = request.duration_ms == 0
@@ -79,7 +79,7 @@ def _reports(core: NodeCore) -> list[ShardReport]:
     view = core.placement.controller.view
     reports = [] if view is None else [report for report in view.shards.values() if report is not None]
     if view is None or len(reports) < len(view.shards):
-        raise Unavailable("shards have not reported yet who has caught up", retry_after_ms=RETRY_AFTER_MS)
+        raise Unavailable("not all shards have reported their replication progress yet", retry_after_ms=RETRY_AFTER_MS)
     return reports
 
 
@@ -91,5 +91,5 @@ def _check_caught_up(report: ShardReport, node: NodeId, alive: set[NodeId]) -> N
     others = [member for member in voters if member.node in alive and member.node != node]
     behind = [member for member in others if member.lag > CATCH_UP_ENTRIES]
     if behind and 2 * (len(others) - len(behind)) <= len(voters):
-        lacks = ", ".join(f"{member.node} lacks {member.lag} entries" for member in behind)
-        raise Unavailable(f"shard {status.shard} catches up: {lacks}", retry_after_ms=RETRY_AFTER_MS)
+        lacks = ", ".join(f"{member.node} is {member.lag} entries behind" for member in behind)
+        raise Unavailable(f"shard {status.shard} is catching up: {lacks}", retry_after_ms=RETRY_AFTER_MS)

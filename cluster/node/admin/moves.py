@@ -72,7 +72,7 @@ def _progress(
     waiting_for = step.why if step.action is Action.WAIT else ""
     state = _state_of(context, joining)
     if waiting_for and state is not State.ALIVE:
-        waiting_for += f"; {joining} looks {state.name.lower() if state is not None else 'unknown'}"
+        waiting_for += f"; the state of {joining} is {state.name.lower() if state is not None else 'unknown'}"
     return MoveReplicaResponse(
         stage=f"MOVE_STAGE_{stage.name}",
         done=stage is Stage.DONE,
@@ -132,8 +132,8 @@ async def transfer_leader_as_leader(context: AdminContext, request: TransferLead
     _check_known(context, status, successor)
     member = status.on(successor)
     if member is None or member.replica not in status.voters:
-        what = "only learns in" if member is not None else "has no replica of"
-        raise InvalidMove(f"{successor} {what} shard {shard}: it cannot lead it")
+        what = "is only a learner in" if member is not None else "has no replica of"
+        raise InvalidMove(f"cannot transfer leadership: {successor} {what} shard {shard}")
     if successor != core.node:
         _check_alive(context, successor)
         core.changes.transfer(shard, successor, context.monotonic_ms())
@@ -153,7 +153,9 @@ def _best_successor(context: AdminContext, status: ConfigurationStatus) -> NodeI
     """Choose the new leader if the operator did not name one. Raises InvalidMove."""
     successor = best_successor(context.core, status, _not_to_lead(context))
     if successor is None:
-        raise InvalidMove(f"shard {status.shard} has no other voter that answers and should lead; --to NODE names one")
+        raise InvalidMove(
+            f"shard {status.shard} has no other reachable voter that is eligible to lead; choose one with --to NODE"
+        )
     return successor
 
 
@@ -191,21 +193,21 @@ def _check_known(context: AdminContext, status: ConfigurationStatus, node: NodeI
     """Raise UnknownNode if the node is neither a cluster member nor the host of a replica of the shard."""
     names = sorted(each.node for each in context.nodes())
     if node not in names and status.on(node) is None:
-        raise UnknownNode(f"there is no node {node!r}; there are {', '.join(names)}")
+        raise UnknownNode(f"there is no node {node!r}; the nodes are {', '.join(names)}")
 
 
 def _check_active(context: AdminContext, node: NodeId) -> None:
     """Raise InvalidMove if the node may not receive new replicas."""
     registered = next((each.registered for each in context.nodes() if each.node == node), None)
     if registered is not None and registered.standing is not Standing.ACTIVE:
-        raise InvalidMove(f"{node} is {registered.standing.name.lower()}: it gets no replicas")
+        raise InvalidMove(f"{node} is {registered.standing.name.lower()} and cannot receive replicas")
 
 
 def _check_alive(context: AdminContext, node: NodeId) -> None:
     """Raise NodeDown if gossip reports that the node is dead or has left."""
     state = _state_of(context, node)
     if state in (State.DEAD, State.LEFT):
-        raise NodeDown(f"{node} looks {state.name.lower()} from {context.core.node}")
+        raise NodeDown(f"the state of {node} is {state.name.lower()} according to {context.core.node}")
 
 
 def _state_of(context: AdminContext, node: NodeId) -> State | None:

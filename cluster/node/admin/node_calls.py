@@ -121,7 +121,7 @@ async def call_node(ask: AskNode, node: NodeId, method: str, request: Row, princ
     try:
         reply = await ask(operation, NODE_TIMEOUT_MS, node)
     except TimeoutError:
-        raise OutcomeUnknown(f"{node} did not answer in time") from None
+        raise OutcomeUnknown(f"{node} did not respond in time") from None
     if reply.failure is not None:
         raise error_of(reply.failure)
     answer = msgspec.msgpack.decode(reply.payload, type=NodeAnswer)

@@ -21,8 +21,8 @@ from cluster.node.admin.leader_messages import (
 )
 from cluster.placement.plan import Explanation, Move, Plan, State
 
-NO_PLAN_YET = "whoever leads shard 0 has not looked yet"
-PLACEMENT_OFF = "replicas are placed by hand: the setting `placement` is off"
+NO_PLAN_YET = "the leader of shard 0 has not computed a plan yet"
+PLACEMENT_OFF = "replicas are placed manually, because the setting `placement` is off"
 
 
 async def explain_placement(context: AdminContext, request: Row) -> Row:

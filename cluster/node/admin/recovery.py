@@ -30,7 +30,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
     await wait_until(lambda: context.core.recovery.is_settled)
     survey = context.core.recovery.survey(lost)
     ceilings = survey.ceilings
-    assert ceilings is not None, "this release reports them"
+    assert ceilings is not None, "a local survey must include ceilings"
     return {
         "node_id": survey.node,
         "heard": sorted(survey.heard | _believed_alive(context, lost)),
@@ -102,7 +102,7 @@ async def bar_nodes(context: AdminContext, request: Row) -> Row:
     core = context.core
     lost = _lost_nodes(request)
     if alive := _believed_alive(context, lost - core.barred):
-        raise NodeAlive(f"{min(alive)} is not lost: {core.node} hears it", node=min(alive))
+        raise NodeAlive(f"{min(alive)} is not lost: {core.node} is still in contact with it", node=min(alive))
     await wait_until(lambda: core.recovery.is_settled)
     if not request.get("has_plan"):
         _check_plain(core.recovery.survey(lost))
@@ -116,8 +116,8 @@ def _check_plain(survey: Survey) -> None:
     for each in survey.replicas:
         if each.detached or each.saved > each.last_index:
             raise InvalidRequest(
-                f"the log of shard {each.shard} on {survey.node} is incomplete, which older releases cannot take into account. "
-                f"Run the command of release 0.4, and pass --address with {survey.node}"
+                f"the log of shard {each.shard} on {survey.node} is incomplete, which older releases cannot handle; run the "
+                f"command with release 0.4, and pass the --address of {survey.node}"
             )
 
 
@@ -146,7 +146,7 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
 async def install_code(context: AdminContext, request: Row) -> Row:
     """AdminService.InstallCode: install a bundle from the archive, or one chunk of it. Raises InvalidRequest."""
     if not context.core.barred:
-        raise InvalidRequest("no node is barred here, so no shard has lost its majority")
+        raise InvalidRequest("cannot install code outside a recovery: this node has not fenced any lost nodes")
     context.core.install_code(request["part"], request["earlier_parts"])
     await make_durable(context)
     return {}
@@ -159,7 +159,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
         raise InvalidRequest(f"shard {order.shard} cannot own the hashes from {order.start} to {order.end}")
     if request["continuation"] is None or request["continuation"]["shard_id"] != order.shard:
-        raise InvalidRequest(f"say how far the archive has shard {order.shard}")
+        raise InvalidRequest(f"the request must include a continuation for shard {order.shard}")
     continuation = _continuation_of(request["continuation"])
     if request["first"]:
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
@@ -182,7 +182,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
 async def append_archived(context: AdminContext, request: Row) -> Row:
     """AdminService.AppendArchived: append archived entries that only the lost nodes had."""
     if not request["payloads"]:
-        raise InvalidRequest("say which entries")
+        raise InvalidRequest("the request must include at least one entry")
     run = Run(LogIndex(request["first_index"]), Term(request["term"]), list(request["payloads"]))
     shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
     vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways do not forward these fields
@@ -210,10 +210,12 @@ async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, 
 def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
     """Return the shard recovery in a request. Raises InvalidRequest unless this node is its source."""
     if request["recovery"] is None:
-        raise InvalidRequest("say which shard is to go on, and how")
+        raise InvalidRequest("the request must include the shard's recovery plan")
     recovery = _recovery_of(request["recovery"])
     if recovery.source != context.core.node:
-        raise InvalidRequest(f"this is {context.core.node}, and shard {recovery.shard} is to go on from {recovery.source}")
+        raise InvalidRequest(
+            f"shard {recovery.shard} must be recovered on {recovery.source}, but this node is {context.core.node}"
+        )
     return recovery
 
 

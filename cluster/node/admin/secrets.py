@@ -50,7 +50,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     own = _own_secrets(context)
     name = context.system_document.registered_node(request["node_id"]).node
     if name == context.core.node:
-        raise InvalidRequest(f"{name} itself cannot do this: name another node by --address")
+        raise InvalidRequest(f"{name} cannot distrust itself; choose another node with --address")
     changed, now_s = name not in known_access(context).distrusted, int(time.time())
     if changed:
         _check_majorities(context, name)
@@ -70,8 +70,8 @@ def _check_majorities(context: AdminContext, name: NodeId) -> None:
     alive = [each.node for each in context.nodes() if each.state is State.ALIVE]
     if stopped := Tolerance(voters_by_shard(context.core), alive).without([name]):
         raise InvalidRequest(
-            f"without {name} {len(stopped)} of the shards have no majority: start the nodes that are down, or let a new one "
-            "get replicas first (moot node invite)"
+            f"without {name}, {len(stopped)} of the shards would have no quorum; first start the nodes that are down, or add "
+            "a node (moot node invite) and wait for it to receive replicas"
         )
 
 
@@ -103,7 +103,7 @@ async def replace_secrets(context: AdminContext, now_s: int, request: Row) -> in
 def _own_secrets(context: AdminContext) -> OwnSecrets:
     """Return this node's secrets. Raises InvalidRequest in a plain cluster."""
     own = security_of(context).secrets
-    assert own is not None, "nodes have secrets"
+    assert own is not None, "a node of a secure cluster must have secrets"
     return own
 
 
@@ -141,8 +141,8 @@ async def _check_all_known(context: AdminContext) -> None:
             await wait_until(lambda: context.core.connected.isdisjoint(_unknown(context.core.metadata.current)))
     if missing := _unknown(context.core.metadata.current):
         raise InvalidRequest(
-            f"{', '.join(missing)} never ran, and could not join with secrets that were replaced: start first what is "
-            "missing, or remove it (moot node decommission)"
+            f"{', '.join(missing)} never started and could not join after a rotation; first start the missing nodes, or "
+            "remove them (moot node decommission)"
         )
 
 

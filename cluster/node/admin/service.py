@@ -141,5 +141,5 @@ class AdminService:
             return await METHODS_WITH_PRINCIPAL[method](context, request, principal)
         handler = METHODS.get(method)
         if handler is None:
-            raise InvalidRequest(f"this node does not know {method}")
+            raise InvalidRequest(f"this node does not support the method {method}")
         return await handler(context, request)

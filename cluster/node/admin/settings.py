@@ -28,14 +28,15 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
     space = metadata.space(request["space"])
     given = {name: parse(name, value) for name, value in sorted(request["settings"].items())}
     if space.name == ACCOUNTS:
-        raise InvalidRequest("the space of all accounts is the cluster's own")
+        raise InvalidRequest("the built-in space for accounts cannot be configured")
     if not given:
-        raise InvalidRequest(f"nothing is to be changed; a space has the settings {', '.join(SETTINGS)}")
+        raise InvalidRequest(f"no settings were given; the available settings are {', '.join(SETTINGS)}")
     if newer := sorted(NEWER.intersection(given)):
         access.check_releases(context, f"set {', '.join(newer)}")
     if metadata.semantics == SEMANTICS_MIN:
         raise InvalidRequest(
-            "nodes of release 0.1 may still take part, and they know no settings; deploy new code with this release first"
+            "the cluster may still have nodes of release 0.1, which do not support space settings; first deploy new code "
+            "with this release"
         )
     answer = await context.system_document.decide(
         CONFIGURE_CHANNEL, {"space": space.name, **given, "reason": request["reason"]}
@@ -55,11 +56,13 @@ async def _restrict_code(context: AdminContext, request: Row) -> Row:
         wanted = ""
     if wanted is not None and wanted not in LANGUAGES:
         told = str(wanted)[:200]
-        raise InvalidSetting(f"{CODE} = {told} is not legal: {LANGUAGES}", setting=CODE, value=told, legal=str(LANGUAGES))
+        raise InvalidSetting(
+            f"{CODE} = {told} is not valid; expected {LANGUAGES}", setting=CODE, value=told, legal=str(LANGUAGES)
+        )
     if len(request["settings"]) > 1:
-        raise InvalidRequest(f"{CODE} is changed alone, because only operators may")
+        raise InvalidRequest(f"{CODE} must be changed separately from other settings, because only operators may change it")
     access.security_of(context)
-    access.check_releases(context, "refuse code in Python")
+    access.check_releases(context, "restrict a space to WebAssembly")
     message = {"do": "restrict_code", "space": request["space"], "wasm_only": wanted == "wasm", "reason": request["reason"]}
     answer = await access.decide(context, message)
     await spaces.wait_until_known(context, context.core.metadata.current.version)
@@ -82,7 +85,7 @@ async def get_space_settings(context: AdminContext, request: Row) -> Row:
                 "value": '"wasm"' if request["space"] in metadata.current.wasm_only else "",
                 "usual": "any",
                 "legal": str(LANGUAGES),
-                "about": "what new code may be written in; only operators of a secure cluster change it",
+                "about": "the languages allowed for new code; only operators of a secure cluster can change this",
             }
         ],
         "changes": [asdict(change) for change in found.changes] if found is not None else [],

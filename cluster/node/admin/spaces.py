@@ -67,7 +67,7 @@ KNOWN_POLL_MS = 10
 async def deploy_space(context: AdminContext, request: Row) -> Row:
     """AdminService.DeploySpace. Raises InvalidBundle, with all findings, if the code is incompatible with the deployed code."""
     if request["settings"]:
-        raise InvalidRequest("a deployment brings no settings: call ConfigureSpace")
+        raise InvalidRequest("a deployment cannot include settings; call ConfigureSpace")
     metadata = context.core.metadata
     name = request["space"]
     given = _bundle_of(request)
@@ -116,8 +116,8 @@ def _check_releases(context: AdminContext, bundle: bytes) -> None:
     old = sorted(node for node, version in context.versions().items() if version < needed)
     if old:
         raise InvalidBundle(
-            f"release: {', '.join(old)} cannot run code that this release of `moot` deploys; "
-            "upgrade all nodes first, or deploy with the `moot` of their release",
+            f"release: {', '.join(old)} cannot run code deployed by this release of `moot`; upgrade all nodes first, or "
+            "deploy with the release of `moot` that they run",
             findings=1,
             first="release",
         )
@@ -127,8 +127,8 @@ def _check_language(context: AdminContext, space: str, *, python: bool) -> None:
     """Raise InvalidBundle for Python code in a space that is restricted to WebAssembly."""
     if python and space in context.core.metadata.current.wasm_only:
         raise InvalidBundle(
-            f"language: space {space} takes WebAssembly only, because Python would run in the processes of the nodes; "
-            f"write it in another language (moot new --help), or ask an operator: moot space settings {space} --reset code",
+            f"language: space {space} accepts only WebAssembly, because Python would run inside the node processes; use "
+            f"another language (moot new --help), or ask an operator to run: moot space settings {space} --reset code",
             findings=1,
             first="language",
         )
@@ -172,7 +172,7 @@ def _other_space(context: AdminContext, space: Space, newest: Program, after: Pr
         return ""
     free = next(name for number in count(2) if context.core.metadata.find_space(name := f"{space.name}{number}") is None)
     return (
-        f" if {has} shall replace {had}, which {space.deployed_by} deployed there; or else deploy it under another name, "
+        f" if {has} should replace {had}, which {space.deployed_by} deployed there; otherwise deploy it under another name, "
         f"such as {free}"
     )
 
@@ -266,7 +266,7 @@ async def roll_back_space(context: AdminContext, request: Row) -> Row:
     space = metadata.space(request["space"])
     before = space.behind()
     if before is None:
-        raise InvalidRequest(f"space {space.name} has no earlier deployment to go back to")
+        raise InvalidRequest(f"space {space.name} has no earlier deployment to roll back to")
     newest, target = await _programs(context, space.code_hash, before.code_hash)
     _check_language(context, space.name, python=not target.engine)
     returns = goes_back(newest, target)
@@ -408,7 +408,7 @@ def _bundle_of(request: Row) -> bytes:
 def _entry_module(files: tuple[tuple[str, bytes], ...]) -> str:
     """Return a bundle's entry module: its manifest, its only file, or its package. Raises InvalidRequest."""
     if not files:
-        raise InvalidRequest("a deployment brings a bundle or files")
+        raise InvalidRequest("a deployment must include a bundle or files")
     if any(path == MANIFEST for path, _ in files):
         return MANIFEST.removesuffix(".json")
     first = files[0][0]

@@ -104,7 +104,7 @@ async def find_middle_as_leader(context: AdminContext, request: FindMiddleReques
         estimate.take(replica.stored.read(replica.cache.generation, estimate.after, READ_BYTES))
         await asyncio.sleep(0)
     if shard.end - shard.start < 2:
-        raise InvalidSplit(f"shard {shard.shard} owns one key hash: there is nothing to divide it at")
+        raise InvalidSplit(f"cannot split shard {shard.shard}: it owns only one key hash")
     middle = estimate.middle(shard.start, shard.end)
     content = ShardContent(estimate.documents, estimate.bytes, estimate.complete, round(middle.below * 1000))
     return FindMiddleResponse(middle.at, content)

@@ -155,11 +155,11 @@ def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
     """Return the peers with which this node cannot communicate, and why: a different release, different secrets or a bug."""
     core = context.core
     problems = [
-        (node, f"one refuses the connection of the other ({refusal})") for node, refusal in context.peer_refusals().items()
+        (node, f"one node rejects the other's connection ({refusal})") for node, refusal in context.peer_refusals().items()
     ]
     for node, frames in core.unreadable.items():
         if core.now_ms - frames.last_ms < UNREADABLE_SHOWN_MS and node not in core.barred:
-            problems.append((node, f"{frames.total} of its messages could not be read, the last because {frames.why}"))
+            problems.append((node, f"{frames.total} of its messages could not be decoded; last error: {frames.why}"))
     return sorted(problems)
 
 

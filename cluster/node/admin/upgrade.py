@@ -12,6 +12,6 @@ async def finish_upgrade(context: AdminContext, request: Row) -> Row:
     """AdminService.FinishUpgrade. Raises InvalidRequest while a node of an older release is connected."""
     old = sorted(node for node, version in context.versions().items() if version < PROTOCOL_VERSION_MAX)
     if old:
-        raise InvalidRequest(f"an older release runs on {', '.join(old)}; upgrade all nodes first")
+        raise InvalidRequest(f"an older release is running on {', '.join(old)}; upgrade all nodes first")
     answer = await context.system_document.decide(REQUIRE_CHANNEL, {"protocol": PROTOCOL_VERSION_MAX})
     return {"changed": answer["changed"]}

@@ -165,7 +165,7 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
     found = await _with_metadata(config, path, Bootstrap(config, cluster_file, engine, opened, credentials))
     if credentials is None and (config.secrets_file or config.init == "secure"):
         _log.warning(
-            "%(path)s began without secrets, so this cluster stays plain; a secure one needs new directories",
+            "%(path)s was created without secrets, so this cluster stays plain; a secure cluster requires new data directories",
             log_event("secrets_ignored", path=path),
         )
     return found
@@ -230,7 +230,7 @@ def _with_address(config: NodeConfig, cluster_file: ClusterFile | None) -> NodeC
             field="advertise",
         )
     _log.warning(
-        "nothing says where other machines reach this node: set `advertise` before other nodes or clients need it",
+        "this node has no advertised address; set `advertise` before nodes or clients on other machines connect to it",
         log_event("advertise_missing"),
     )
     return config
@@ -244,14 +244,15 @@ def _check_beginning(config: NodeConfig, path: Path) -> None:
     listed = len(config.initial_nodes)
     if listed > BOOTSTRAP_NODES_MAX:
         raise ConfigurationInvalid(
-            f"initial_nodes has at most {BOOTSTRAP_NODES_MAX} nodes, not {listed}: give all nodes the same shorter list, and "
-            "those that are not on it join the cluster",
+            f"initial_nodes must have at most {BOOTSTRAP_NODES_MAX} nodes, not {listed}; give all nodes the same shorter "
+            "list, and the unlisted ones will join the cluster",
             field="initial_nodes",
         )
     if not config.initial_nodes and config.init == "off" and not (path / STORE).exists():
         raise ConfigurationInvalid(
-            f"{path} is empty, and nothing says which cluster node {config.node_id} belongs to: --join HOST:PEER_PORT of any "
-            "node of a cluster that runs, the list initial_nodes on all nodes of a new one, or --init for one of one node",
+            f"{path} is empty, and no cluster is configured for node {config.node_id}; pass --join HOST:PEER_PORT to join a "
+            "running cluster, set initial_nodes on all nodes of a new cluster, or pass --init to create a single-node "
+            "cluster",
             field="join",
         )
 
@@ -263,12 +264,13 @@ def _check_initial_nodes(config: NodeConfig, cluster_file: ClusterFile) -> None:
         return
     if sorted(each.node_id for each in listed) != sorted(each.node_id for each in cluster_file.first):
         raise WrongCluster(
-            f"the data directory belongs to cluster {cluster_file.cluster_id.hex()}, which did not begin with these "
+            f"the data directory belongs to cluster {cluster_file.cluster_id.hex()}, which was not created with these "
             "initial_nodes",
             found=cluster_file.cluster_id.hex(),
         )
     _log.info(
-        "initial_nodes has other addresses than when the cluster began; they are tried too", log_event("initial_nodes_moved")
+        "the addresses in initial_nodes have changed since the cluster was created; trying the new ones too",
+        log_event("initial_nodes_moved"),
     )
 
 
@@ -308,12 +310,12 @@ async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> B
     own = registry.find(metadata.nodes, config.node_id)
     if own is not None and not own.belongs:
         opened.engine.close()
-        raise NodeRemoved(f"node {own.node} was removed from the cluster for good", node=own.node)
+        raise NodeRemoved(f"node {own.node} was permanently removed from the cluster", node=own.node)
     if metadata.access.secure and opened.credentials is None:
         opened.engine.close()
         raise StorageDamaged(
-            f"this node belongs to a secure cluster, and its secrets are missing: put {path / SECRETS} back as it was, or "
-            "start with an empty data directory, under a new name",
+            f"this node belongs to a secure cluster, but its secrets are missing; restore {path / SECRETS}, or start under a "
+            "new name with an empty data directory",
             path=str(path / SECRETS),
         )
     if known is not None:
@@ -321,7 +323,7 @@ async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> B
     if opened.cluster_file.first:
         return replace(opened, cluster_file=_with_listed_addresses(config, opened.cluster_file))
     identity = load_directory_identity(path)
-    assert identity is not None, "open_directory wrote it"
+    assert identity is not None, "open_directory must have written IDENTITY"
     try:
         addresses = named_addresses(config) + peer_addresses(opened.cluster_file, NodeId(config.node_id))
         answer = await _ask(addresses, config, opened.cluster_file.cluster_id, identity, opened.credentials)
@@ -357,7 +359,7 @@ async def _join(config: NodeConfig, path: Path, cluster_file: ClusterFile | None
     """Join a cluster, or resume an interrupted join. cluster_file: the file that the interrupted join wrote, if any."""
     if config.initial_nodes or config.init != "off":
         raise ConfigurationInvalid(
-            "join and a new cluster (initial_nodes, --init) exclude each other: in an empty data_dir exactly one decides",
+            "join cannot be combined with initial_nodes or --init; an empty data_dir must either join a cluster or create one",
             field="join",
         )
     identity = identity_for_joining(path, NodeId(config.node_id))
@@ -366,7 +368,7 @@ async def _join(config: NodeConfig, path: Path, cluster_file: ClusterFile | None
         addresses += peer_addresses(cluster_file, NodeId(config.node_id))
     if not addresses:
         raise ConfigurationInvalid(
-            f"{path} was about to join a cluster, and nothing says which: --join HOST:PEER_PORT", field="join"
+            f"{path} has an unfinished join, but no address to resume it; pass --join HOST:PEER_PORT", field="join"
         )
     credentials = _credentials(config, path, new=not identity.cluster_id)
     answer = None
@@ -381,7 +383,7 @@ async def _join(config: NodeConfig, path: Path, cluster_file: ClusterFile | None
             if credentials is None or not config.secrets_file:
                 raise
             _log.warning(
-                "this node joins with its secrets_file, because its invitation does not help: %(why)s",
+                "cannot use the invitation; joining with secrets_file instead: %(why)s",
                 log_event("invitation_unused", why=error.message),
             )
     if answer is None:
@@ -418,7 +420,7 @@ async def _ask(
 async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, source: random.Random) -> JoinAnswer:
     """Try each address in turn, with exponential backoff, until a node responds. A rejection is raised."""
     wait_s = ASK_AGAIN_S_MIN
-    rounds, last = 0, "it knows no address"
+    rounds, last = 0, "no address is known"
     while True:
         for host, port in addresses:
             try:
@@ -427,9 +429,7 @@ async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, 
                 last = error.message
         rounds += 1
         if rounds in (1, 3) or rounds % 10 == 0:
-            _log.warning(
-                "this node waits for the cluster that it joins: %(why)s; it goes on asking", log_event("join_waits", why=last)
-            )
+            _log.warning("cannot join the cluster yet: %(why)s; retrying", log_event("join_waits", why=last))
         await asyncio.sleep(wait_s * source.uniform(0.75, 1.25))
         wait_s = min(ASK_AGAIN_S_MAX, wait_s * 1.6)
 
@@ -488,7 +488,7 @@ def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: b
     try:
         found = bytes.fromhex(answer.cluster_id)
     except ValueError:
-        raise Unavailable(f"{address} answers what this release does not understand") from None
+        raise Unavailable(f"{address} sent a response that this release cannot decode") from None
     if cluster_id and found != cluster_id:
         raise WrongCluster(f"{address} belongs to cluster {found.hex()}", found=found.hex())
     return JoinAnswer(found, read_metadata(answer.metadata), answer.metadata, answer.secrets)
@@ -523,14 +523,16 @@ async def _ask_to_start(
             # If the secrets were never rotated, this node can verify every member of its own cluster.
             if foreign and (host, port) in named and credentials is not None and not credentials.secrets.former:
                 raise WrongCluster(f"{error.message}; the data directory belongs to cluster {cluster_id.hex()}") from None
-            _log.info("not asked whether this node may start: %(why)s", log_event("start_not_asked", why=error.message))
+            _log.info(
+                "cannot check with a peer whether this node may start: %(why)s", log_event("start_not_asked", why=error.message)
+            )
         except (IdentityFenced, NodeRemoved):
             raise
         except ClusterError as error:
             if (host, port) in named:
                 raise
             _log.info(
-                "%(host)s:%(port)d is no node of this cluster any more: %(why)s",
+                "%(host)s:%(port)d is no longer a node of this cluster: %(why)s",
                 log_event("stranger_at_address", host=host, port=port, why=error.message),
             )
         return None
@@ -548,7 +550,7 @@ async def _ask_to_start(
                         break
     except TimeoutError:
         _log.info(
-            "%(answers)d of %(asked)d other nodes have said whether this one may start",
+            "%(answers)d of %(asked)d peers confirmed in time that this node may start; starting anyway",
             log_event("start_allowed", answers=len(answers), asked=len(places)),
         )
     finally:
@@ -603,7 +605,7 @@ def save_peers(path: Path, cluster_file: ClusterFile, nodes: Nodes, own: Initial
         store_cluster_file(path, changed)
     except OSError as error:  # a full disk must not stop the node, and the store also has the registry
         _log.warning(
-            "the addresses of the nodes are written with a later decision: %(why)s",
+            "cannot save the peer addresses; retrying after the next metadata change: %(why)s",
             log_event("peers_not_saved", why=error.strerror),
         )
         return cluster_file

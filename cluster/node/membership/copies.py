@@ -45,8 +45,8 @@ async def check_not_running(core: NodeCore, node: NodeId) -> None:
 
 def _running(node: NodeId) -> IdentityFenced:
     return IdentityFenced(
-        f"node {node} runs already, and this data directory is a copy of its own: to make another node of this machine, start "
-        "it under a new name with an empty directory",
+        f"node {node} is already running, and this data directory is a copy of its directory; to add this machine as another "
+        "node, start it under a new name with an empty directory",
         node=node,
     )
 
@@ -54,7 +54,8 @@ def _running(node: NodeId) -> IdentityFenced:
 def replaced(node: NodeId, peer: NodeId) -> IdentityFenced:
     """Return the fatal error for a process that `peer` rejects because another process has its name."""
     return IdentityFenced(
-        f"for {peer} another process is node {node}: this data directory was copied, restored from an older state or emptied. "
-        f"If {node} runs nowhere else, start it again; else start this one under a new name with an empty directory",
+        f"{peer} knows another process as node {node}, so this data directory was copied, restored from an older state or "
+        f"emptied; if {node} is not running elsewhere, start it again; otherwise start this node under a new name with an "
+        "empty directory",
         node=node,
     )

@@ -74,7 +74,7 @@ class Credentials:
             if not any(each.authority == own and each.clients_until_s for each in secrets.former):
                 raise
             _log.warning(
-                "this node goes on with its old secrets until it can write the new ones: %(why)s",
+                "cannot store the new secrets; this node keeps using the old ones for now: %(why)s",
                 log_event("secrets_not_saved", why=error.strerror),
             )
             return self
@@ -84,9 +84,9 @@ class Credentials:
 def read_newer(text: str, wanted: SecretsInForce) -> Secrets | None:
     """Decode secrets from a peer, or return None if they are not the wanted ones, as happens when the peer is also behind."""
     try:
-        secrets = Secrets.decode(text, "what another node has sent")
+        secrets = Secrets.decode(text, "the response of another node")
     except ConfigurationInvalid as error:
-        _log.warning("the newest secrets are still missing: %(why)s", log_event("secrets_missing", why=error.message))
+        _log.warning("cannot obtain the latest secrets: %(why)s", log_event("secrets_missing", why=error.message))
         return None
     return secrets if secrets.fingerprint == wanted.fingerprint else None
 
@@ -110,7 +110,9 @@ def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
     try:
         secrets = _read_secrets(config.secrets_file)
     except ConfigurationInvalid as error:
-        _log.info("this node goes on with the secrets that it has: %(why)s", log_event("secrets_kept", why=error.message))
+        _log.info(
+            "cannot use secrets_file; continuing with the stored secrets: %(why)s", log_event("secrets_kept", why=error.message)
+        )
         return found
     # If this node's secrets never reached a peer, the newer ones descend from their predecessors instead.
     own = {found.secrets.authority.certificate_pem, *(each.authority for each in found.secrets.former)}
@@ -119,7 +121,7 @@ def newest_credentials(config: NodeConfig, path: Path) -> Credentials | None:
     newer = found.with_newer(path, secrets)
     if newer is not found:
         _log.info(
-            "this node has the newer secrets (number %(number)d) of %(secrets_file)s",
+            "loaded newer secrets (number %(number)d) from %(secrets_file)s",
             log_event("secrets_renewed", number=secrets.number, secrets_file=config.secrets_file),
         )
     return newer
@@ -139,13 +141,14 @@ def first_credentials(config: NodeConfig, path: Path) -> Credentials:
             if found is None:
                 raise
             _log.warning(
-                "this node goes on with the secrets that it has: %(why)s", log_event("secrets_kept", why=error.message)
+                "cannot use secrets_file; continuing with the stored secrets: %(why)s",
+                log_event("secrets_kept", why=error.message),
             )
             return found
     elif found is None:
         secrets = Secrets.create()
         _log.info(
-            "this new cluster is secure; for further nodes: moot --node-data %(path)s node invite",
+            "created a secure cluster; to add nodes, run: moot --node-data %(path)s node invite",
             log_event("secure_cluster_begun", path=path),
         )
     else:
@@ -171,7 +174,7 @@ def read_invitation(given: str) -> Invitation:
     except (OSError, ValueError):
         if "moot-invitation-" not in given:
             raise ConfigurationInvalid(
-                "the invitation is neither what `moot node invite` prints nor a file that has it", field="invitation"
+                "the invitation must be the output of `moot node invite`, or a file that contains it", field="invitation"
             ) from None  # the value may be part of an invitation, so do not reveal it
         text = given
     return Invitation.parse(text)
@@ -191,7 +194,7 @@ def introduce_with_invitation(config: NodeConfig, path: Path, store: bytes) -> I
         _check_authority(authority, invitation, f"{host}:{port}")
         shown = Shown(newcomer_context(authority), key, invitation.secret.hex())
         answer = await introduce_to(host, port, config, b"", store, shown=shown)
-        secrets = Secrets.decode(answer.secrets, f"the answer of {host}:{port}")
+        secrets = Secrets.decode(answer.secrets, f"the response of {host}:{port}")
         _check_authority(secrets.authority.certificate_pem, invitation, f"{host}:{port}")
         folder.store(secrets)
         return answer
@@ -206,4 +209,6 @@ def _check_authority(certificate: bytes, invitation: Invitation, where: str) -> 
     except ValueError:
         found = b""
     if found != invitation.authority:
-        raise InvitationInvalid(f"{where} does not belong to the cluster that the invitation is for; it was not shown there")
+        raise InvitationInvalid(
+            f"{where} does not belong to the cluster that issued the invitation, so the invitation was not sent to it"
+        )

@@ -154,14 +154,14 @@ def identity_for_joining(path: Path, node: NodeId) -> DirectoryIdentity:
 
 def claim(path: Path, identity: DirectoryIdentity, cluster_id: bytes) -> None:
     """Durably record that the directory belongs to this cluster."""
-    assert not identity.boot_generation, "it has not belonged to a cluster yet"
+    assert not identity.boot_generation, "the directory must not have booted in a cluster yet"
     _store_directory_identity(path, DirectoryIdentity(cluster_id, identity.node_id, identity.store, 0))
 
 
 def _check_present(store: Path) -> None:
     """Raise StorageDamaged if the store of a node that has run before is missing."""
     if not store.exists() or not any(store.iterdir()):
-        raise StorageDamaged(f"{store} is gone, and too few other nodes have copies of what it held", path=str(store))
+        raise StorageDamaged(f"{store} is missing, and too few other nodes have replicas to rebuild it", path=str(store))
 
 
 def _open_engine(path: Path, settings: RocksSettings) -> RocksEngine:
@@ -201,10 +201,11 @@ def _has_only_copy(engine: RocksEngine, node: NodeId) -> bool:
 def _set_aside(path: Path, error: StorageDamaged) -> None:
     if (path / DAMAGED).exists():
         raise StorageDamaged(
-            f"{error.message}; an earlier damaged store lies in {path / DAMAGED}: move it away to let the node begin anew"
+            f"{error.message}; an earlier corrupt store is still in {path / DAMAGED}; move it elsewhere so that the node can "
+            "start with an empty store"
         ) from error
     _log.critical(
-        "%(path)s is damaged and set aside as %(moved_to)s; this node begins anew: %(why)s",
+        "%(path)s is corrupt and is being moved to %(moved_to)s; this node starts with an empty store: %(why)s",
         log_event("storage_damaged", path=path / STORE, moved_to=DAMAGED, why=error.message),
     )
     (path / STORE / RESERVE_FILE).unlink(missing_ok=True)

@@ -231,7 +231,7 @@ class NodeGossip:
                 continue
             if view.state is State.ALIVE and (known := self._data_path(view.node)) is not None:
                 self.transport.step(DataPath(view.node, *known))
-            accused = f", accused by {', '.join(view.accusers)}" if view.accusers else ""
+            accused = f", suspected by {', '.join(view.accusers)}" if view.accusers else ""
             state, level = view.state.name.lower(), logging.WARNING if view.state is State.DEAD else logging.INFO
             _log.log(
                 level,
@@ -279,7 +279,7 @@ class NodeGossip:
             }
         view, why = core.member(node), core.why(node)
         if view is None or why is None:
-            raise UnknownNode(f"gossip on {self.node} has not met {node}")
+            raise UnknownNode(f"gossip on {self.node} has never seen {node}")
         paths, episodes = why
         published = core.published(node)
         return {

@@ -151,7 +151,7 @@ class JoinServer:
             node, host = _printable(introduction.node), _printable(introduction.host)
             _log.log(
                 level,
-                "%(peer)s at %(host)s:%(peer_port)d: %(why)s",
+                "rejected the introduction of %(peer)s at %(host)s:%(peer_port)d: %(why)s",
                 log_event(
                     "introduction_refused",
                     peer=node,
@@ -166,7 +166,7 @@ class JoinServer:
             return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(error))
         except Exception as error:  # a node of another release may send a request that this one cannot handle
             _log.exception(
-                "an introduction of %(peer)s failed", log_event("introduction_failed", peer=_printable(introduction.node))
+                "the introduction of %(peer)s failed", log_event("introduction_failed", peer=_printable(introduction.node))
             )
             failed = InvalidRequest(f"the introduction failed: {type(error).__name__}")
             return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(failed))
@@ -207,25 +207,27 @@ class JoinServer:
         """
         if proof is None or not proof.is_node:
             if introduction.starting or len(introduction.key) != KEY_DIGITS:
-                raise InvitationInvalid("a node that is invited has a key of its own, and is not registered yet")
+                raise InvitationInvalid(
+                    "a node without a certificate must be new, and must present an invitation and its own key"
+                )
             return await self._check_invitation(introduction.invitation, _directory(introduction.directory), secrets.authority)
         name = proof.uri.rpartition("/")[2]
         if (name, proof.key.hex()) != (introduction.node, introduction.key):
-            raise IdentityFenced(f"the certificate is that of {name}, not of {introduction.node}", node=name)
+            raise IdentityFenced(f"the certificate belongs to {name}, not to {introduction.node}", node=name)
         self._core.metadata.current.access.check_trusted(name)
         known = self._access_of(name).key
         if proof.counts(known):
             return ""
         if known:
             raise IdentityFenced(
-                f"another key is that of node {name}: its folder `secrets` was lost or replaced; start it as a new node, under "
-                "a new name",
+                f"node {name} is registered with a different key, so its `secrets` directory was lost or replaced; start it "
+                "as a new node under a new name",
                 node=name,
             )
         if introduction.secrets > secrets.number:
-            raise Unavailable(f"{self._core.node} has not got the newest secrets yet", retry_after_ms=200)
+            raise Unavailable(f"{self._core.node} has not received the latest secrets yet", retry_after_ms=200)
         raise InvitationInvalid(
-            f"the secrets of {name} were replaced before it joined: give it those of a node that runs, or invite it: "
+            f"the secrets of {name} were rotated before it joined; give it the secrets of a running node, or invite it with: "
             "moot node invite"
         )
 
@@ -243,9 +245,7 @@ class JoinServer:
             if found is not None and found.admits(directory, self._core.cluster_time.read(self._core.now_ms)):
                 return digest
             await asyncio.sleep(INVITATION_LOOK_S)  # another node may have just created it
-        raise InvitationInvalid(
-            "this cluster is secure, and the node came without a valid invitation: make a new one with `moot node invite`"
-        )
+        raise InvitationInvalid("joining this secure cluster requires a valid invitation; create one with `moot node invite`")
 
     async def _register(self, introduction: Introduction, invitation: str) -> bool:
         """Register the node unless its entry is already current, and return whether it was registered. Raises ClusterError."""
@@ -255,7 +255,7 @@ class JoinServer:
         if not nodes:
             if introduction.cluster_id:
                 self._on_new_address(newcomer)
-            raise Unavailable("this cluster is just being made", retry_after_ms=500)
+            raise Unavailable("this cluster is still bootstrapping", retry_after_ms=500)
         changed = registry.registered(nodes, newcomer) is not nodes
         if introduction.starting:
             await check_not_running(self._core, newcomer.node)
@@ -287,14 +287,14 @@ class JoinServer:
         version_min = required_version(self._core.metadata.current)
         if introduction.version_max < version_min or introduction.version_min > PROTOCOL_VERSION_MAX:
             raise ReleaseMismatch(
-                f"release {introduction.release} speaks protocol {introduction.version_min} to {introduction.version_max}, and "
-                f"{self._core.node} with release {cluster.__version__} speaks {version_min} to "
-                f"{PROTOCOL_VERSION_MAX}: start a release that is nearer to that of the cluster",
+                f"release {introduction.release} supports protocol {introduction.version_min} to {introduction.version_max}, "
+                f"but {self._core.node} with release {cluster.__version__} requires {version_min} to {PROTOCOL_VERSION_MAX}; "
+                "use a release closer to the cluster's",
                 release=cluster.__version__,
             )
         if introduction.cluster_id not in ("", self._cluster_id.hex()):
             raise WrongCluster(
-                f"the data directory belongs to cluster {introduction.cluster_id}, and {self._core.node} to "
+                f"the data directory belongs to cluster {introduction.cluster_id}, but {self._core.node} belongs to "
                 f"{self._cluster_id.hex()}",
                 found=introduction.cluster_id,
             )
@@ -304,8 +304,8 @@ class JoinServer:
         own = registry.find(self._core.metadata.current.nodes, self._core.node)
         if own is not None and is_wildcard(own.host):
             raise ConfigurationInvalid(
-                f"node {own.node} listens on {own.host}, and nothing says where others reach it: set `advertise` on {own.node} "
-                "and start it again",
+                f"node {own.node} listens on {own.host} and has no advertised address; set `advertise` on {own.node} and "
+                "restart it",
                 field="advertise",
             )
 
@@ -315,8 +315,8 @@ class JoinServer:
         if abs(skew_ms) > SKEW_MS_MAX:
             ahead = "ahead of" if skew_ms > 0 else "behind"
             raise ClockSkewed(
-                f"its clock is {abs(skew_ms) / 1000:.1f} s {ahead} that of {self._core.node}, and "
-                f"{SKEW_MS_MAX / 1000:.0f} s is the limit: set it (NTP), then start the node again",
+                f"the node's clock is {abs(skew_ms) / 1000:.1f} s {ahead} that of {self._core.node}, and the limit is "
+                f"{SKEW_MS_MAX / 1000:.0f} s; synchronize it (NTP), then restart the node",
                 skew_ms=skew_ms,
             )
 
@@ -336,7 +336,7 @@ def _access(introduction: Introduction) -> NodeAccess:
     try:
         key = bytes.fromhex(introduction.key)
     except ValueError:
-        raise InvalidRequest("the fingerprint of a key is written in hexadecimal digits") from None
+        raise InvalidRequest("the key fingerprint must be hexadecimal") from None
     return NodeAccess(NodeId(introduction.node), key, introduction.client_address)
 
 
@@ -367,4 +367,4 @@ def _directory(digits: str) -> bytes:
     try:
         return bytes.fromhex(digits)
     except ValueError:
-        raise InvalidRequest("the identity of a directory is written in hexadecimal digits") from None
+        raise InvalidRequest("the directory ID must be hexadecimal") from None

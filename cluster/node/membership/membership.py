@@ -149,7 +149,7 @@ class Membership:
         access = self._core.metadata.current.access
         own = registry.find(nodes, self._core.node)
         if own is not None and not own.belongs:
-            self._fail(NodeRemoved(f"node {own.node} was removed from the cluster for good", node=own.node))
+            self._fail(NodeRemoved(f"node {own.node} was permanently removed from the cluster", node=own.node))
             return
         try:
             access.check_trusted(self._core.node)
@@ -264,7 +264,7 @@ class Membership:
         if self._introduced and not self._announced and not self._warned:
             self._warned = True
             _log.warning(
-                "clients are told advertise_clients when all nodes run and have release 0.2 or a newer one",
+                "advertise_clients takes effect once all nodes are running release 0.2 or later",
                 log_event("advertise_clients_waits"),
             )
 
@@ -290,9 +290,7 @@ class Membership:
             if registry.registered(nodes, own) is not nodes or not self._announced:
                 await register(register_message(own))
         except ClusterError as error:
-            _log.warning(
-                "where this node is could not be registered: %(why)s", log_event("registration_failed", why=error.message)
-            )
+            _log.warning("cannot register this node's address: %(why)s", log_event("registration_failed", why=error.message))
             return False
         return True
 
@@ -303,13 +301,13 @@ class Membership:
             try:
                 await self._introduce_at(host, port, wake)
             except Unavailable as error:
-                _log.debug("not introduced: %(why)s", log_event("not_introduced", why=error.message))
+                _log.debug("cannot introduce this node to a peer: %(why)s", log_event("not_introduced", why=error.message))
             except (NodeRemoved, IdentityFenced) as error:
                 self._fail(error)
                 return False
             except ClusterError as error:
                 _log.warning(
-                    "%(peer)s at %(host)s:%(port)d does not know this node: %(why)s",
+                    "%(peer)s at %(host)s:%(port)d does not recognize this node: %(why)s",
                     log_event("not_known", peer=each.node, host=host, port=port, why=error.message),
                 )
             else:
@@ -347,13 +345,13 @@ class Membership:
             try:
                 await self._introduce_at(host, port, wake)
             except Unavailable as error:
-                _log.debug("not introduced: %(why)s", log_event("not_introduced", why=error.message))
+                _log.debug("cannot introduce this node to a peer: %(why)s", log_event("not_introduced", why=error.message))
             except (NodeRemoved, IdentityFenced) as error:
                 self._fail(error)
             except ClusterError as error:
                 refused.add((host, port))
                 _log.warning(
-                    "%(host)s:%(port)d is in the configuration, and does not know this node: %(why)s",
+                    "the configured peer %(host)s:%(port)d does not recognize this node: %(why)s",
                     log_event("not_known", host=host, port=port, why=error.message),
                 )
             else:

@@ -37,19 +37,19 @@ async def cause(
     ],
 )
 async def test_what_is_not_allowed_does_not_happen(allowed: str, fault: str) -> None:
-    with pytest.raises(InvalidRequest, match=f"its setting `chaos`, for staging clusters, is {allowed}"):
+    with pytest.raises(InvalidRequest, match=f"its setting `chaos`, intended for staging clusters, is {allowed}"):
         await cause(allowed, fault, 1000)
 
 
 async def test_no_fault_lasts_for_long() -> None:
     await cause("pause", chaos.PAUSE)
-    with pytest.raises(InvalidRequest, match="30000 ms at most"):
+    with pytest.raises(InvalidRequest, match="at most 30000 ms"):
         await cause("pause", chaos.PAUSE, 30_001)
 
 
 async def test_a_link_fails_only_to_the_peers_that_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chaos, "ANSWER_S", 0)
-    with pytest.raises(InvalidRequest, match="the fault cut needs the names of peers"):
+    with pytest.raises(InvalidRequest, match="cut requires at least one peer"):
         await cause("network", chaos.CUT, 1000)
     with pytest.raises(InvalidRequest, match="there is no node n4"):
         await cause("network", chaos.CUT, 1000, peers=("n2", "n4"))

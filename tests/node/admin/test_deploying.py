@@ -67,9 +67,7 @@ async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> N
         return error.value.message
 
     assert (await refused("note")).endswith("; write version=2")
-    other = (
-        f" if todo:Note shall replace note:Note, which {space.deployed_by} deployed there; or else deploy it under another name"
-    )
+    other = f" if todo:Note should replace note:Note, which {space.deployed_by} deployed there; otherwise deploy it"
     assert (await refused("todo")).endswith(f"write version=2{other}, such as note3")
 
 

@@ -95,7 +95,7 @@ async def test_the_leader_answers_itself() -> None:
 async def test_another_node_passes_the_call_on_and_gets_response_or_error() -> None:
     leader = LeaderCalls(Loop("n2", "n2"), never)  # type: ignore[arg-type]
     calls = node_beside(leader)
-    with pytest.raises(InvalidRequest, match="this node does not know TransferLeader"):
+    with pytest.raises(InvalidRequest, match="does not support the method TransferLeader"):
         await calls.call(TRANSFER_LEADER, SHARD, TransferLeaderRequest(SHARD, "n3"))
     leader.serve(TRANSFER_LEADER, transfer)
     response = await calls.call(TRANSFER_LEADER, SHARD, TransferLeaderRequest(SHARD, "n3"))

@@ -45,7 +45,9 @@ def to_n2(*, knows: bool = True) -> AskNode:
     async def ask(operation: Operation, timeout_ms: float, node: NodeId) -> Reply:
         assert node == "n2"
         if not knows:
-            return Reply(operation.id, failure=failure_of(InvalidRequest(f"this node does not know {operation.channel}")))
+            return Reply(
+                operation.id, failure=failure_of(InvalidRequest(f"this node does not support the method {operation.channel}"))
+            )
         return Reply(operation.id, payload=await there.handlers[operation.channel](operation.payload))
 
     return ask
@@ -77,7 +79,7 @@ async def test_its_error_comes_back_too() -> None:
 
 
 async def test_a_node_of_an_older_release_or_without_an_answer_is_an_error() -> None:
-    with pytest.raises(InvalidRequest, match="does not know"):
+    with pytest.raises(InvalidRequest, match="does not support"):
         await call_node(to_n2(knows=False), NodeId("n2"), "GetStatus", {}, ALICE)
     with pytest.raises(OutcomeUnknown, match="n2"):
         await call_node(nobody, NodeId("n2"), "GetStatus", {}, ALICE)

@@ -88,7 +88,7 @@ def test_a_parked_command_is_isolated_only_if_the_operator_accepts_the_loss(spli
     (index,) = [row["raft_index"] for row in rows_of(leader) if row["kind"] == "parked"]
     with pytest.raises(Unavailable, match="does not lead"):
         order(follower, index, 0, unsafe=True)
-    with pytest.raises(IsolationUnsafe, match="would lose the command") as refused:
+    with pytest.raises(IsolationUnsafe, match="isolation would lose") as refused:
         order(leader, index, 0)
     assert refused.value.details["nodes"] == cluster.leader.name
     assert order(leader, index, 0, unsafe=True)["pending"]
@@ -105,5 +105,5 @@ def test_an_aborted_command_is_not_reported_as_isolated():
     cluster = Cluster()
     index = replica_of(cluster.leader).raft.last_index + 1
     cluster.run_away()
-    with pytest.raises(NotHalted, match="is aborted"):
+    with pytest.raises(NotHalted, match="already aborted"):
         order(cluster.leader, index, 0)

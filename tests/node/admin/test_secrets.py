@@ -31,7 +31,7 @@ async def test_a_node_that_never_ran_is_waited_for_unless_the_secrets_were_stole
     assert node.context.security is not None
     node.context.security.secrets = own = SimulatedSecrets("n1")
     node.cluster.join("n2", key="")
-    with pytest.raises(InvalidRequest, match="n2 never ran"):
+    with pytest.raises(InvalidRequest, match="n2 never started"):
         await replace_secrets(node.context, 0, PLANNED)
     assert (node.cluster.access.secrets.number, own.number) == (0, 0)
     assert await replace_secrets(node.context, 0, PLANNED | {"stolen": True}) == 1

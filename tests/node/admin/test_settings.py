@@ -19,8 +19,8 @@ from cluster.shard.system.program import CONFIGURE_CHANNEL
     ("space", "settings", "semantics", "told"),
     [
         ("chat", {"steps_max": "5000"}, SEMANTICS_MIN, "release 0.1"),
-        ("chat", {}, SEMANTICS, "nothing is to be changed"),
-        (ACCOUNTS, {"steps_max": "5000"}, SEMANTICS, "the cluster's own"),
+        ("chat", {}, SEMANTICS, "no settings were given"),
+        (ACCOUNTS, {"steps_max": "5000"}, SEMANTICS, "built-in space"),
     ],
 )
 async def test_what_cannot_be_set_is_refused_before_it_is_decided(

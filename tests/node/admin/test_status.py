@@ -157,7 +157,7 @@ async def test_nodes_that_refuse_each_other_are_not_healthy() -> None:
     told = await status(leader, peer_refusals=lambda: {"n9": "version_mismatch"})
     assert (told["healthy"], told["peer_problems"]) == (
         False,
-        [{"node_id": "n9", "why": "one refuses the connection of the other (version_mismatch)"}],
+        [{"node_id": "n9", "why": "one node rejects the other's connection (version_mismatch)"}],
     )
 
 

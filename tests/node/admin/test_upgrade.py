@@ -20,7 +20,7 @@ async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():
         return msgspec.json.decode(client.decide(channel, **payload).payload)
 
     context = SimpleNamespace(versions=lambda: versions, system_document=SimpleNamespace(decide=decide))
-    with pytest.raises(InvalidRequest, match="older release runs on n2"):
+    with pytest.raises(InvalidRequest, match="older release is running on n2"):
         await finish_upgrade(context, {})
     assert client.node.core.metadata.semantics == 1
     versions["n2"] = 4

@@ -106,10 +106,10 @@ async def test_an_empty_directory_without_a_beginning_says_what_to_do(tmp_path: 
 
 
 async def test_two_beginnings_exclude_each_other(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationInvalid, match="exclude each other"):
+    with pytest.raises(ConfigurationInvalid, match="cannot be combined"):
         await bootstrap(configured(tmp_path / "d", join=("127.0.0.1:9",), init="on"))
     listed = (InitialNode(NodeId("n2"), "127.0.0.1", *PORTS),)
-    with pytest.raises(ConfigurationInvalid, match="exclude each other"):
+    with pytest.raises(ConfigurationInvalid, match="cannot be combined"):
         await bootstrap(configured(tmp_path / "d", join=("127.0.0.1:9",), initial_nodes=listed, replication_factor=1))
 
 
@@ -229,7 +229,7 @@ async def test_a_newcomer_waits_for_a_cluster_that_does_not_answer_and_says_so(
     ports = choose_ports(1, 3)[0]
     with caplog.at_level(logging.WARNING):
         waiting = asyncio.ensure_future(bootstrap(configured(tmp_path / "d", join=(f"127.0.0.1:{ports[1]}",))))
-        await comes(lambda: "waits for the cluster that it joins" in caplog.text)
+        await comes(lambda: "cannot join the cluster yet" in caplog.text)
         node = Node(configured(tmp_path / "n1", "n1", ports, init="on"))
         await node.start()
         try:
@@ -369,7 +369,7 @@ async def test_a_directory_without_its_identity_and_its_store_is_no_member_any_m
 
 
 def test_an_answer_without_the_id_of_a_cluster_is_no_answer() -> None:
-    with pytest.raises(Unavailable, match="does not understand"):
+    with pytest.raises(Unavailable, match="cannot decode"):
         check_answer(Introduced("no id", b"", 0, "1"), 1, "127.0.0.1:1", b"")
 
 

@@ -32,7 +32,7 @@ async def test_a_copy_does_not_start_while_the_original_runs(tmp_path: Path) -> 
             await comes(lambda: original.node in n1.core.connected and n1.node in original.core.connected)
             port = original.config.peer_port
             await comes(lambda: known(n1, "n2").peer_port == port)  # the new address is registered after the connection
-            with pytest.raises(IdentityFenced, match="n2 runs already"):
+            with pytest.raises(IdentityFenced, match="n2 is already running"):
                 await prepared(tmp_path / "copy").start()
             assert load_directory_identity(tmp_path / "copy") == before, "it was no boot"
             assert known(n1, "n2").peer_port == port

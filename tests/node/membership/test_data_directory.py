@@ -88,7 +88,7 @@ def test_a_second_damaged_store_is_for_people(tmp_path: Path) -> None:
     damage_log(path)
     boot(path)
     damage_log(path)
-    with pytest.raises(StorageDamaged, match="move it away"):
+    with pytest.raises(StorageDamaged, match="earlier corrupt store"):
         opened(path)
     shutil.rmtree(path / DAMAGED)
     assert boot(path)[2]
@@ -111,7 +111,7 @@ def test_where_nobody_else_has_it_a_store_that_is_gone_is_an_error(tmp_path: Pat
     shutil.rmtree(path / STORE)
     if emptied:
         (path / STORE).mkdir()
-    with pytest.raises(StorageDamaged, match="is gone"):
+    with pytest.raises(StorageDamaged, match="is missing"):
         opened(path, replaceable=False)
     assert [each.name for each in (path / STORE).glob("*")] == []
 

@@ -89,8 +89,8 @@ async def test_in_a_cluster_that_runs_already_only_what_its_operators_allow_fail
         assert [(fault.what, fault.nodes) for fault in record.faults] == [("cut n1 > n3", ["n1", "n3"]), ("pause n2", ["n2"])]
         assert any(call.outcome == "done" for call in record.calls)
         logs = [live.local.log_path(node).read_text() for node in live.nodes]
-        assert "lets this node fail: NODE_FAULT_CUT to n3 for 500 ms" in logs[0]
-        assert "lets this node fail: NODE_FAULT_PAUSE for 1000 ms" in logs[1]
+        assert "injected a fault: NODE_FAULT_CUT to n3 for 500 ms" in logs[0]
+        assert "injected a fault: NODE_FAULT_PAUSE for 1000 ms" in logs[1]
         assert "NODE_FAULT" not in logs[2]
 
 
