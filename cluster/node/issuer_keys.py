@@ -40,11 +40,15 @@ _log = logging.getLogger(__name__)
 
 
 class _Discovery(msgspec.Struct):
+    """The fields of an OpenID Connect discovery document that Moot uses."""
+
     issuer: str
     jwks_uri: str
 
 
 class _Answer(NamedTuple):
+    """The status and body of an HTTP response."""
+
     status: int
     body: bytes
 
@@ -124,6 +128,8 @@ async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
 
 
 class _Attempt(NamedTuple):
+    """One attempt to refresh an authority's keys, with its start time."""
+
     began_s: float
     task: asyncio.Task[bool]
     """Resolves to whether the refresh succeeded."""

@@ -160,7 +160,7 @@ async def test_while_an_issuer_does_not_answer_its_old_keys_count_and_new_ones_m
             with pytest.raises(Unavailable):
                 gateway.caller(provider.token(now_s, header={"kid": "a2"}))
             await gateway.fetched()
-        assert "the keys of acme stay as they are" in caplog.text
+        assert "cannot refresh the signing keys of acme" in caplog.text
         assert gateway.caller(provider.token(now_s))
         gateway.keys.stop()
 

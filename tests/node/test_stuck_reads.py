@@ -36,7 +36,7 @@ def test_the_read_is_refused_in_its_document_and_code_for_a_pause_that_doubles(s
     start()
     others = [("new code", "room/a", "view best"), ("code", "room/b", "view best"), ("code", "room/a", "view other")]
     assert (is_refused(BEST), any(map(is_refused, others))) == (True, False)
-    assert "view best of room/a is refused for 3600 s" in caplog.text
+    assert "view best of room/a is quarantined for 3600 s" in caplog.text
     start(was_stuck=False, wall_s=PAUSE_S - 60)
     assert is_refused(BEST)
     reads = start(was_stuck=False, wall_s=PAUSE_S)

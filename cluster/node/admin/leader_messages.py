@@ -26,6 +26,8 @@ class LeaderMethod(Generic[RequestT, ResponseT]):
 
 
 class MoveReplicaRequest(Struct, frozen=True):
+    """A request to perform the next step of moving a shard's replica between two nodes."""
+
     shard_id: int = 0
     from_node: str = ""
     to_node: str = ""
@@ -53,6 +55,8 @@ class TransferLeaderRequest(Struct, frozen=True):
 
 
 class TransferLeaderResponse(Struct, frozen=True):
+    """The result of a leadership transfer. done: whether `to_node` is now the leader."""
+
     from_node: str = ""
     to_node: str = ""
     leader: str = ""
@@ -73,6 +77,8 @@ class FindPendingRequest(Struct, frozen=True, omit_defaults=True):
 
 
 class FindPendingResponse(Struct, frozen=True):
+    """The queried handlers that are the target of a pending alarm or ask."""
+
     handlers: tuple[str, ...] = ()
 
 
@@ -93,6 +99,8 @@ class FindHeldRequest(Struct, frozen=True):
 
 
 class FindHeldResponse(Struct, frozen=True):
+    """The queried fields that hold a value in at least one document."""
+
     fields: tuple[str, ...] = ()
 
 
@@ -112,6 +120,8 @@ class ShardContent(Struct, frozen=True):
 
 
 class FindMiddleResponse(Struct, frozen=True):
+    """The key hash at which to split a shard, and the sample from which it was computed."""
+
     at: int = 0
     content: ShardContent | None = None
 
@@ -125,6 +135,8 @@ class SetMaintenanceRequest(Struct, frozen=True):
 
 
 class Maintenance(Struct, frozen=True):
+    """A node in maintenance, and the time at which its maintenance ends."""
+
     node_id: str = ""
     until_ms: int = 0
 
@@ -138,6 +150,8 @@ class Blocker(Struct, frozen=True):
 
 
 class SetMaintenanceResponse(Struct, frozen=True):
+    """The current maintenance, and the shards that blocked the requested one."""
+
     maintenance: Maintenance | None = None
     changed: bool = False
     blockers: tuple[Blocker, ...] = ()
@@ -150,6 +164,8 @@ class ExplainPlacementRequest(Struct, frozen=True):
 
 
 class ShardPlacement(Struct, frozen=True):
+    """The placement controller's state for one shard, with an explanation."""
+
     shard_id: int = 0
     state: str = ""
     why: str = ""
@@ -158,6 +174,8 @@ class ShardPlacement(Struct, frozen=True):
 
 
 class NodePlacement(Struct, frozen=True):
+    """One node's replica and leader counts in the placement plan, with an explanation."""
+
     node_id: str = ""
     replicas: int = 0
     leads: int = 0

@@ -67,8 +67,8 @@ async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> N
         return error.value.message
 
     assert (await refused("note")).endswith("; write version=2")
-    other = f" if todo:Note should replace note:Note, which {space.deployed_by} deployed there; otherwise deploy it"
-    assert (await refused("todo")).endswith(f"write version=2{other}, such as note3")
+    other = f" if todo:Note should replace note:Note, which {space.deployed_by} deployed there; otherwise"
+    assert (await refused("todo")).endswith(f"write version=2{other} deploy it under another name, such as note3")
 
 
 async def test_heartbeats_go_on_while_a_node_compiles_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
