@@ -311,7 +311,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
         assert (answer.changed, list(answer.nodes_lacking)) == (True, [])
         assert "distrusted n3, and replaced the secrets" in [each.what for each in answer.recent]
         await comes(lambda: not secrets_of(n2).identity.streams)
-    with pytest.raises(NodeRemoved, match="stolen"):
+    with pytest.raises(NodeRemoved, match="trusted"):
         await n3.wait()
     await comes(lambda: not {"n3"} & (n1.core.connected | n2.core.connected))
 
@@ -324,7 +324,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
     peer, store = f"127.0.0.1:{n1.config.peer_port}", known(n1, "n3").directory
     shown = credentials.shown(n1.storage.cluster_id, "n3")
     for starting in (False, True):
-        with pytest.raises(NodeRemoved, match="compromised"):
+        with pytest.raises(NodeRemoved, match="trusted"):
             await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=starting)
     with pytest.raises(InvitationInvalid, match="rotated before it joined"):
         await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1.storage.cluster_id, "n9"))
