@@ -324,7 +324,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
     peer, store = f"127.0.0.1:{n1.config.peer_port}", known(n1, "n3").directory
     shown = credentials.shown(n1.storage.cluster_id, "n3")
     for starting in (False, True):
-        with pytest.raises(NodeRemoved, match="trusted"):
+        with pytest.raises(NodeRemoved, match="compromised"):
             await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=starting)
     with pytest.raises(InvitationInvalid, match="rotated before it joined"):
         await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1.storage.cluster_id, "n9"))
