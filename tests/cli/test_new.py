@@ -97,7 +97,7 @@ def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) ->
     without = subprocess.run(
         ["npx", "vite"], cwd=project, env=environment(MOOT="none"), capture_output=True, text=True, timeout=300
     )
-    assert "moot is not installed here" in without.stderr
+    assert "cannot find the moot executable" in without.stderr
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test is about TypeScript")

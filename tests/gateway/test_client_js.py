@@ -625,14 +625,14 @@ def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
 def test_a_page_is_told_why_a_login_has_failed_and_can_try_again() -> None:
     told = _told("failed_logins.mjs", client=STATIC / "moot" / "moot.js")  # only nodes serve login.js beside the built client
     causes = {
-        "no discovery": "https://id.example/.well-known/openid-configuration answers with 404",
-        "no endpoints": "lacks authorization_endpoint",
+        "no discovery": "https://id.example/.well-known/openid-configuration returned HTTP 404",
+        "no endpoints": "missing authorization_endpoint",
         "cancelled": "access_denied",
-        "not led back": "has not led back to https://node.example/-/login",
-        "another tab": "begun in another tab",
-        "no CORS": "allows no requests from https://node.example",
+        "not led back": "redirect to https://node.example/-/login",
+        "another tab": "in another tab",
+        "no CORS": "blocks requests from https://node.example",
         "bad code": "invalid_client: a secret is needed",
-        "no token": "gives no access_token",
+        "no token": "no access_token",
         "audience": "for another audience",
         "audience, renewed": "for another audience",
         "expired": "has expired",
@@ -640,4 +640,4 @@ def test_a_page_is_told_why_a_login_has_failed_and_can_try_again() -> None:
     for name, cause in causes.items():
         assert cause in told["ended"][name].pop("message"), name
         assert told["ended"][name] == {"status": "login", "isClean": True, "isLogged": name != "expired"}, name
-    assert told["passing"] == ["https://id.example/token answers with 503", "the keys are not known yet", "Ann"]
+    assert told["passing"] == ["https://id.example/token returned HTTP 503", "the keys are not known yet", "Ann"]

@@ -1,11 +1,11 @@
-// The types of vite.js.
+// Type declarations for vite.js.
 
 import type { Plugin } from "vite";
 
 export interface Options {
-  /** The project or file of the document. Default: the project in this folder. */
+  /** The document's project directory or source file. Default: the project in the current directory. */
   source?: string;
-  /** The file in which the types of the document are written. Default: "web/document.ts". */
+  /** The file to which the document's generated types are written. Default: "web/document.ts". */
   types?: string;
 }
 

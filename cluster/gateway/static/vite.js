@@ -1,5 +1,5 @@
-// Lets a page under Vite follow documents while both are written: `moot dev` runs beside Vite and gets what pages ask of a node,
-// and the types of the document are written whenever it is saved.
+// A Vite plugin for developing a page together with its document. It runs `moot dev` alongside Vite, proxies the page's node
+// requests to it, and regenerates the document's types whenever the document is saved.
 //
 //   import moot from "moot-client/vite";
 //   export default { plugins: [moot()] };
@@ -10,7 +10,7 @@ import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
-const MISSING = "moot is not installed here: activate its environment, or name the program in the variable MOOT";
+const MISSING = "cannot find the moot executable: activate its virtual environment, or set the variable MOOT to its path";
 const ENDINGS = new Set(["ECONNABORTED", "ECONNREFUSED", "ECONNRESET", "EPIPE"]);
 
 const nodes = new Set(); // processes of `moot dev`, which shall not outlive this one
@@ -27,7 +27,7 @@ const BUILD = {
 /** Whether a request comes from a page that Vite has served. */
 const isOwn = ({ headers }) => headers.origin?.split("://")[1] === (headers.host ?? headers[":authority"]);
 
-/** source: the project or file of the document. types: the file in which its types are written. */
+/** Creates the plugin. `source` is the document's project or file, and `types` is the output file for its generated types. */
 export default function moot({ source = ".", types = "web/document.ts" } = {}) {
   const program = process.env.MOOT ?? [".venv/bin/moot", ".venv/Scripts/moot.exe"].find(existsSync) ?? "moot";
   let node;
@@ -38,7 +38,7 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
     try {
       await promisify(execFile)(program, ["space", "schema", source, "--format", "typescript", "--output", types]);
     } catch (error) {
-      console.warn(error.code === "ENOENT" ? MISSING : `${types} stays as it is: ${error.stderr}`);
+      console.warn(error.code === "ENOENT" ? MISSING : `cannot update ${types}: ${error.stderr}`);
     }
   }
 
@@ -50,14 +50,14 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
     });
     const started = node;
     nodes.add(started);
-    started.on("exit", () => nodes.delete(started) && console.error("moot dev has ended: start Vite again"));
+    started.on("exit", () => nodes.delete(started) && console.error("moot dev has exited: restart Vite"));
     return new Promise((resolve, reject) => {
       const lines = createInterface({ input: node.stdout });
-      lines.on("close", () => reject(new Error("moot dev has ended")));
+      lines.on("close", () => reject(new Error("moot dev has exited")));
       lines.on("line", (line) => {
         const { url, saves, findings, printed, worker } = JSON.parse(line);
         if (url) resolve(url);
-        if (findings) console.error(`${findings}\nnot deployed: the page goes on with what was there`);
+        if (findings) console.error(`${findings}\nnot deployed: the page keeps using the previous code`);
         else if (saves) written = writeTypes();
         if (printed ?? worker) console.log((printed ?? worker).trimEnd());
       });
@@ -70,7 +70,7 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
     async config(_, { command }) {
       if (command !== "serve") return BUILD;
       const url = await startNode();
-      console.log(`the document, its log and its past: ${url}`);
+      console.log(`inspect the document and its history at ${url}`);
       const target = new URL(url).origin;
       // Pages of other sites keep their origin, so that `moot dev` refuses them.
       const asOwnPage = (passed, request) => isOwn(request) && passed.setHeader("origin", target);

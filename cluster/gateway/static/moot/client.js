@@ -1,5 +1,5 @@
-// The connection of a page with the cluster: opens it, notices when it is lost, and opens the next one, at another gateway if need
-// be. It has the socket and the clock. session.js decides what is sent, and gateways.js where.
+// The page's connection to the cluster. This module opens the WebSocket, detects its loss and reconnects, failing over to another
+// gateway if necessary. It owns the socket and the timers: session.js decides what to send, and gateways.js where to connect.
 
 import { LiveDocument } from "./document.js";
 import { callAll } from "./editing.js";
@@ -49,9 +49,16 @@ const isInTab = (name) => {
 /** Whether somebody has logged in here, or the page came through a proxy that knows who looks at it. */
 const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user") !== undefined);
 
-/** back: the gateway that has what this page had open, for a moment after a lost connection. rung: listeners that hear of changes
- * before the next picture of the page. written: before a login, and still in the tab. begun: a gateway may have taken something.
- * isOver: nothing more is tried; `error` alone does not say so, because it also tells of logins. endsLogin: set by login.js. */
+/**
+ * A client that connects one page to the cluster and reconnects automatically.
+ *
+ * back: the gateway that briefly retains this page's watches after a lost connection.
+ * rung: the listeners to notify before the next animation frame.
+ * written: messages from before a login that are still in the tab's storage.
+ * begun: whether a gateway may have accepted an operation.
+ * isOver: whether the client has stopped permanently. `error` does not imply this, because it also reports failed logins.
+ * endsLogin: a callback that login.js sets.
+ */
 export class Client {
   constructor({ url = globalThis.location?.origin, principal, token, warnUnsent = true, offline = false, traceparent }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
@@ -87,39 +94,39 @@ export class Client {
     // The browser keeps a page that somebody has left, and its sockets open, for the button that leads back.
     on("pagehide", () => this.hangUp());
     this.offlineSoon();
-    this.ready = offline && import("./offline.js").then(({ keep }) => keep(this)).catch((error) => warn("nothing is kept", error));
+    this.ready = offline && import("./offline.js").then(({ keep }) => keep(this)).catch((error) => warn("cannot store data", error));
     if (isInTab(WRITTEN + given[0])) {
-      this.ready = Promise.all([this.ready, this.who("restore").catch((error) => warn("messages are left", error))]);
+      this.ready = Promise.all([this.ready, this.who("restore").catch((error) => warn("cannot restore messages", error))]);
     }
     this.dial();
   }
 
-  /** Deletes what the pages of this site keep. */
+  /** Deletes the offline data of all pages of this site. */
   forget = async () => (await import("./offline.js")).forget();
 
-  /** The writes without an answer, with those of closed pages, if this page keeps them. */
+  /** The unacknowledged writes, including those of closed pages. Empty unless offline storage is enabled. */
   get outbox() {
     return this.kept?.messages ?? NOTHING;
   }
 
-  /** How many writes have no answer yet. */
+  /** The number of unacknowledged writes. */
   get unsent() {
     return [...this.promises.values()].filter((promise) => promise.writes).length;
   }
 
-  /** Tells a listener about changes of `status`, `error`, `outdated` and `unsent`. Returns what ends that. */
+  /** Calls the listener when `status`, `error`, `outdated` or `unsent` changes. Returns a function that unsubscribes. */
   subscribe = (listener) => {
     const own = () => listener();
     this.listeners.add(own);
     return () => this.listeners.delete(own);
   };
 
-  /** A document, by "space/key"; by default that of the page. options.arguments: of its views and windows. */
+  /** Returns the document "space/key", by default the page's own. `options.arguments` configures its views and windows. */
   document(name = ownName(), { arguments: wanted } = {}) {
     return this.same(LiveDocument, name, wanted);
   }
 
-  /** An aggregate over all documents of a space, "Boards", or a page of one of its indexes, "Boards/mine". */
+  /** Returns a live query for an aggregate over a space ("Boards") or for a page of one of its indexes ("Boards/mine"). */
   query(space, name, page = {}) {
     return this.same(LiveQuery, space, name, page);
   }
@@ -131,7 +138,7 @@ export class Client {
     return this.documents.get(known);
   }
 
-  /** Ends everything. What has no answer is refused, and may have run. */
+  /** Closes the client. Pending operations are rejected, although they may have executed. */
   close() {
     this.end({ reason: "OUTCOME_UNKNOWN", message: "the client is closed" });
   }
@@ -141,7 +148,7 @@ export class Client {
   /** Calls a function of login.js, which few pages need. */
   who = async (what, options) => (await import("./login.js"))[what](this, options);
 
-  /** Leads to where people log in, and back to this page. */
+  /** Redirects to the identity provider and then back to this page. */
   login = (options) => this.who("login", options);
 
   logout = () => this.who("logout");
@@ -477,7 +484,7 @@ export class Client {
     } else if (isNew && error.reason === "UNAUTHENTICATED" && !this.token && !this.as && globalThis.location) {
       this.token = this.identify;
     } else {
-      warn("not let in", error);
+      warn("cannot connect", error);
       if (this.endsLogin?.(link, error)) return;
       if (!isNew || error.retryable) this.failed(link);
       else if (link.isGiven) return this.end(error);

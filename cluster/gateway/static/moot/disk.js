@@ -1,6 +1,7 @@
-// What the pages of this site keep in the browser, for offline.js: IndexedDB, and a lock for each page that is open.
+// Browser storage for offline.js: an IndexedDB database that the pages of a site share, and one Web Lock per open page.
 //
-// people: who the cluster takes a page for, by what the page says. views: as they were last seen. writes: the records of outbox.js.
+// The database has three stores. `people` maps the name under which a page connects to its authenticated principal, `views` holds
+// the last known views, and `writes` holds the records of outbox.js.
 
 import { warn } from "./refused.js";
 
@@ -22,7 +23,7 @@ const lockOf = (outbox) => `${NAME} ${outbox}`;
 export class Disk {
   /** ended: called before everything is deleted, or a newer client changes the format. It can make its last changes. */
   static async open(ended) {
-    if (!navigator.locks) throw new Error("only pages that came over TLS or from this machine can keep anything");
+    if (!navigator.locks) throw new Error("offline storage requires a page that is served over HTTPS or from localhost");
     const asked = indexedDB.open(NAME, VERSION);
     asked.onupgradeneeded = () => {
       const [, views, writes] = STORES.map((store) => asked.result.createObjectStore(store, { keyPath: "id" }));
@@ -33,7 +34,7 @@ export class Disk {
     const database = await Promise.race([opened, late()]);
     if (!database) {
       opened.then((each) => each.close(), () => {});
-      throw new Error("the browser's database does not answer");
+      throw new Error("the browser's database did not respond");
     }
     database.onclose = ended;
     database.onversionchange = () => {
@@ -134,7 +135,7 @@ export class Disk {
       const isClosed = await navigator.locks.request(lockOf(outbox), { ifAvailable: true }, (lock) => lock && move(outbox));
       if (isClosed) continue;
       this.awaited.add(outbox);
-      const failed = (error) => signal.aborted || warn("messages of a closed page are left", error);
+      const failed = (error) => signal.aborted || warn("cannot restore the messages of a closed page", error);
       navigator.locks.request(lockOf(outbox), { signal }, () => move(outbox)).catch(failed);
     }
   }

@@ -1,4 +1,4 @@
-// A document as a page has it: its view, what the page sends, and what it guesses of the answers.
+// The client-side handle to a document: its view, its operations and its optimistic updates.
 
 import { callAll, report, TextEditing } from "./editing.js";
 import { applyPatch, inOrder } from "./patch.js";
@@ -9,13 +9,18 @@ const LEAVE_MS = 1000; // frameworks subscribe, leave, and subscribe again
 
 /** The name of a channel, a question or a tally. Gateways read no frame with another type in its place. */
 function checkedName(name) {
-  if (typeof name !== "string") throw new TypeError(`${name} is not a name`);
+  if (typeof name !== "string") throw new TypeError(`${name} is not a string`);
   return name;
 }
 
-/** Frameworks pass methods on alone, so those of its interface are bound.
+/**
+ * A handle through which a page subscribes and writes to one document. Its public methods are bound, because frameworks pass them
+ * as callbacks.
  *
- * base: the view as the cluster has sent it, at `position`. drawn: the same with what is guessed. error: why it is not followed. */
+ * base: the view that the cluster sent, at `position`.
+ * drawn: `base` with the optimistic updates applied.
+ * error: the error that ended the subscription.
+ */
 export class LiveDocument {
   constructor(client, name, wanted) {
     const slash = name.indexOf("/");
@@ -33,7 +38,7 @@ export class LiveDocument {
     this.events = new Map();
   }
 
-  /** What this principal may see, and what unanswered messages will probably make of it. */
+  /** The principal's view, with the optimistic updates of pending messages applied. */
   get view() {
     if (this.base) {
       this.drawn ??= this.guesses.reduce((view, { optimistic }) => {
@@ -47,7 +52,10 @@ export class LiveDocument {
     return this.drawn;
   }
 
-  /** Tells a listener the view, now and after each change. Returns what ends that. The document is followed while it has listeners. */
+  /**
+   * Calls the listener with the view, immediately and after each change. Returns a function that unsubscribes. The client watches
+   * the document while it has listeners.
+   */
   subscribe = (listener) => {
     const own = () => listener(this.view);
     this.listeners.add(own);
@@ -61,8 +69,10 @@ export class LiveDocument {
     };
   };
 
-  /** Sends a message. Returns what its handler returns. options.signal: withdraws a message that has not left yet.
-   * options.optimistic: returns the view as it will probably be, which is shown until the cluster has decided. */
+  /**
+   * Sends a message and resolves to the handler's result. `options.signal` cancels a message that has not been sent yet.
+   * `options.optimistic` returns the predicted view, which is shown until the outcome is known.
+   */
   send = async (channel, parameters = {}, { signal, optimistic } = {}) => {
     return this.write({ send: { channel: checkedName(channel), payload: parameters } }, signal, optimistic && { optimistic });
   };
@@ -89,14 +99,14 @@ export class LiveDocument {
     await this.write({ delete: {} });
   };
 
-  /** Answers a question that the document asks this principal. */
+  /** Answers an ask that the document addressed to this principal. */
   answer = async (ask, value) => {
     return this.write({ answer: { ask: checkedName(ask), value } });
   };
 
-  /** Adds to a tally. Returns its value. */
+  /** Increments a tally and resolves to its value. */
   add = async (tally, amount = 1) => {
-    if (amount !== (amount | 0) || amount < 1) throw new RangeError(`${amount} is not an amount`);
+    if (amount !== (amount | 0) || amount < 1) throw new RangeError(`${amount} is out of range`);
     return (await this.client.submit(this, { add: { tally: checkedName(tally), amount } })).value;
   };
 
@@ -105,7 +115,7 @@ export class LiveDocument {
     return inOrder((await this.client.submit(this, { read: { arguments: this.arguments } })).value);
   };
 
-  /** Changes the arguments of views and windows. Refused if the document does not take them; then the old ones stay. */
+  /** Changes the arguments of views and windows. If the document rejects them, the promise rejects and the old ones remain. */
   show = (wanted) => {
     const version = ++this.version;
     this.asked?.resolve(); // nobody will see what these replace
@@ -122,13 +132,13 @@ export class LiveDocument {
 
   tellPresence = () => this.watch && this.client.step({ type: "wanted", watch: this.watch, value: this.presence });
 
-  /** Shows the other viewers something of this page, such as a cursor; null ends that. */
+  /** Publishes a presence value, such as a cursor position, to the other viewers. null clears it. */
   present = (value) => {
     this.presence = value ?? undefined;
     this.client.ring(new Set([this.tellPresence])); // as often as the page is drawn
   };
 
-  /** Calls a listener with each event of this name. Returns what ends that. */
+  /** Calls the listener for each event with this name. Returns a function that unsubscribes. */
   on = (name, listener) => {
     const own = (event) => listener(event);
     if (!this.events.has(name)) this.events.set(name, new Set());
@@ -140,14 +150,16 @@ export class LiveDocument {
     };
   };
 
-  /** The file of a reference in the view. */
+  /** Downloads the file for a blob reference in the view. */
   blob = async (reference) => (await import("./files.js")).download(this, reference);
 
-  /** Uploads a file for the messages of the document. options.onProgress: called with the bytes that have arrived, and all. */
+  /** Uploads a file for use in messages to this document. `options.onProgress` receives the bytes uploaded and the total size. */
   upload = async (file, options) => (await import("./files.js")).upload(this, file, options);
 
-  /** Edits a text together with others. field: its name, or its path in the view. options.channel: the message that takes edits.
-   * options.parameters: what else that takes, such as the name of a row. */
+  /**
+   * Starts collaborative editing of the text with this field name or path in the view. `options.channel` is the message that
+   * accepts edits, and `options.parameters` holds its other parameters, such as the key of a row.
+   */
   text = (field, { channel = "edit", parameters } = {}) => {
     const text = new TextEditing(this, [field].flat(), checkedName(channel), parameters);
     this.texts.add(text);
@@ -217,7 +229,7 @@ export class LiveDocument {
   }
 
   ended({ error }) {
-    if (!this.client.isOver) warn(`${this.space}/${this.query ?? this.key} is not followed`, error);
+    if (!this.client.isOver) warn(`cannot watch ${this.space}/${this.query ?? this.key}`, error);
     this.client.watches.delete(this.watch);
     this.watch = undefined;
     this.held = [];

@@ -1,6 +1,7 @@
-// Shared editing of a text field: sends what is typed, shows what others type, and binds a <textarea>. text.js merges the edits.
+// Collaborative editing of a text field: sends local edits, applies remote edits, and binds a <textarea>. text.js merges the
+// edits.
 //
-// Only one edit is under way at a time, and what is typed meanwhile goes with the next. Offsets are in UTF-16, as in editors.
+// At most one edit is in flight, and later input is batched into the next one. Offsets count UTF-16 code units, as in editors.
 
 import { isPair, unitsAfter } from "./patch.js";
 import { applied, carry, changeOf, difference, LocalText, points, spliceOf } from "./text.js";
@@ -22,8 +23,15 @@ export function callAll(listeners, news) {
 }
 
 export class TextEditing {
-  /** document: a LiveDocument. path: of the text in its view. channel: takes {patches: [{at, delete, insert}], base} and the parameters.
-   * local: the text as its author sees it, once it has arrived. held: what has to wait while an input method composes. */
+  /**
+   * Starts editing one text.
+   *
+   * document: a LiveDocument.
+   * path: the path of the text in the document's view.
+   * channel: the message that accepts {patches: [{at, delete, insert}], base} in addition to `parameters`.
+   * local: the local copy of the text, once it has loaded.
+   * held: the steps that are deferred during an IME composition.
+   */
   constructor(document, path, channel, parameters) {
     Object.assign(this, { document, path, channel, parameters, epoch: 0 });
     this.pointer = path.map((step) => `/${step.replace(/~/g, "~0").replace(/\//g, "~1")}`).join("");
@@ -36,17 +44,17 @@ export class TextEditing {
     this.leave = document.subscribe(() => {});
   }
 
-  /** The text as its author sees it; undefined until it has arrived. */
+  /** The text including local edits, or undefined until it has loaded. */
   get text() {
     return this.local?.text;
   }
 
-  /** Replaces `remove` units at `at` by `insert`. */
+  /** Replaces `remove` code units at `at` with `insert`. */
   splice = (at, remove, insert = "") => {
     const { text } = this;
-    if (text === undefined) throw new Error("there is no text");
+    if (text === undefined) throw new Error("text not loaded");
     if (at < 0 || remove < 0 || at + remove > text.length || isPair(text, at) || isPair(text, at + remove))
-      throw new RangeError("outside the text");
+      throw new RangeError("invalid offset");
     if (!remove && !insert) return;
     this.undone = [];
     const change = { at, remove, insert };
@@ -55,13 +63,15 @@ export class TextEditing {
     this.push();
   };
 
-  /** Tells a listener what others change: [{at, remove, insert}], one after the other. Returns what ends that. */
+  /**
+   * Calls the listener with remote changes, as [{at, remove, insert}] to apply in order. Returns a function that unsubscribes.
+   */
   onChange = (listener) => {
     this.listeners.add(listener);
     return () => this.listeners.delete(listener);
   };
 
-  /** Resolves when the document has everything that was typed here. */
+  /** Resolves when the document has applied all local edits. */
   settled = () => {
     return new Promise((resolve, reject) => {
       this.waiting.push({ resolve, reject });
@@ -69,7 +79,7 @@ export class TextEditing {
     });
   };
 
-  /** Takes back the last own edit that is left, and nothing of others. */
+  /** Undoes the latest remaining local edit. Remote edits are never undone. */
   undo = () => {
     this.again(this.done, this.undone);
   };
@@ -78,7 +88,7 @@ export class TextEditing {
     this.again(this.undone, this.done);
   };
 
-  /** Ends the editing. What was typed is still sent, for which the document is followed until it has everything. */
+  /** Stops editing. Pending edits are still sent, so the subscription stays open until the document has applied them. */
   close() {
     const leave = () => {
       this.document.texts.delete(this);
@@ -94,7 +104,7 @@ export class TextEditing {
   /** A new view. patch: undefined if the whole view was replaced. */
   take(view, { epoch, index }, patch) {
     const text = this.path.reduce((value, step) => value?.[step], view);
-    if (typeof text !== "string") return this.fail(new TypeError(`there is no text ${this.path}`));
+    if (typeof text !== "string") return this.fail(new TypeError(`${this.path} is not a string`));
     this.later(() => {
       if (this.local && epoch === this.epoch) {
         this.show(() => this.local.changed(index, text, this.splicesOf(patch)));
@@ -234,7 +244,7 @@ function within(text, shown) {
   return at;
 }
 
-/** Lets people edit the text in a <textarea>. Returns what ends that. */
+/** Binds a collaborative text to a <textarea>. Returns a function that removes the binding. */
 export function bindText(element, text) {
   const typed = () => {
     const change = text.text !== undefined && changeOf(visible(text.text), element.value);

@@ -1,5 +1,5 @@
-// Files in messages and views. Those of more than 256 KiB go to and from the cluster in parts. Pages load
-// this when they are connected, because the node that they came from may be dead when they use it.
+// File uploads and downloads. Files larger than 256 KiB are transferred in chunks. The client loads this module as soon as it
+// connects, because the node that served the page may be down by the time the module is needed.
 
 const PART_BYTES = 256 * 1024;
 const ATTEMPTS_MAX = 5; // each time the leader of the document died
@@ -28,7 +28,7 @@ function started(part) {
   return part;
 }
 
-/** The file as messages take it. */
+/** Uploads a file and returns the message parameter that references it. */
 export async function upload(document, file, { onProgress = () => {} } = {}) {
   const media_type = file.type || "application/octet-stream";
   if (file.size <= PART_BYTES) return { data: await base64(file), media_type };
@@ -45,7 +45,7 @@ async function bring(document, file, onProgress) {
   const { size } = file;
   const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
   const send = async (part) => (await document.client.submit(document, { read: { upload: { id, size, ...part } } })).value;
-  if ((await send({})).upload !== id) throw new Error("this node is older than 0.3 and takes no files of more than 256 KiB");
+  if ((await send({})).upload !== id) throw new Error("cannot upload a file larger than 256 KiB: the node runs a release before 0.3");
   onProgress(0, size);
   let last;
   for (let offset = 0; offset < size; offset += PART_BYTES) {
@@ -59,7 +59,7 @@ async function bring(document, file, onProgress) {
   return send({ offset: size });
 }
 
-/** The file of a reference in the view. Large ones are beside the document, in parts. */
+/** Downloads the file for a blob reference in the view. Large files are stored outside the document and fetched in chunks. */
 export async function download(document, reference) {
   const read = async (blob) => (await document.client.submit(document, { read: { blob, arguments: document.arguments } })).value;
   const { data, hash, size, media_type } = await read(reference.hash);

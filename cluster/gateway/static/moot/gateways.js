@@ -1,7 +1,8 @@
-// The gateways that a page knows, and which one it uses next: as cluster/session/client_gateways.py.
+// Gateway selection and failover, equivalent to cluster/session/client_gateways.py.
 //
-// A gateway that does not reach the leader of a document names others that do, and the page moves there. It avoids the earlier one
-// for a while, and for longer each time. What the cluster tells beside that is spare: for when all others have failed.
+// A gateway that cannot reach a document's leader names gateways that can, and the client moves to one of them. It then avoids
+// the previous gateway with exponential backoff. Other addresses that the cluster advertises are spares, used when all others
+// fail.
 
 export const LEARNT_MAX = 16;
 const AVOID_MIN_MS = 1000;

@@ -1,4 +1,4 @@
-// The last views of documents, for when there is no network. A page that reaches the cluster shows none of them.
+// A cache of the last known views of documents, for offline use. A page that can reach the cluster never shows cached views.
 
 import { warn } from "./refused.js";
 
@@ -43,7 +43,7 @@ export class KeptViews {
       return { id, at: Date.now(), size: view.length, view, position };
     });
     this.unsaved.clear();
-    if (views.length && this.client.kept) await this.disk.saveViews(views).catch((error) => warn("views are not kept", error));
+    if (views.length && this.client.kept) await this.disk.saveViews(views).catch((error) => warn("cannot store views for offline use", error));
   }
 
   // What the page shows

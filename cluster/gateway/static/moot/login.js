@@ -1,9 +1,10 @@
-// Who looks at this page, if neither its script nor its address says so. Pages load this file when they need it.
+// User authentication for pages that specify neither a token nor a principal. The client loads this module on demand.
 //
-// People log in at a provider of OpenID Connect, by the code flow with PKCE. What the provider gives stays in this tab, which lends
-// its token to others (tabs.js). For pages of nodes, a proxy may know who it is. In a plain cluster any name will do.
+// Users log in at an OpenID Connect provider with the authorization code flow and PKCE. The tokens are stored in this tab, which
+// shares its token with other tabs (tabs.js). For pages that a node serves, an authenticating proxy can identify the user
+// instead. A plain cluster accepts any name.
 //
-// Invariant: a login that fails or ends by itself leaves its cause in `client.error`.
+// Invariant: when a login fails or ends without a logout, `client.error` holds the cause.
 
 import { warn } from "./refused.js";
 import { borrow, endLogins, lend } from "./tabs.js";
@@ -19,7 +20,7 @@ const LIFE_S = 3600; // of a token whose provider says nothing
 const PROVIDER_MS = 20_000; // for an answer; less than client.js waits for a token
 const OWN_STATE = /^[\w-]{43}\//; // as `login` makes it
 const ADD_LOGIN = "moot authority add NAME --issuer URL --audience AUDIENCE --client-id ID";
-const NO_WAY_IN = `this cluster wants to know who looks at the page: connect({ token }), or let people log in: ${ADD_LOGIN}`;
+const NO_WAY_IN = `this cluster requires authentication: use connect({ token }), or enable login with: ${ADD_LOGIN}`;
 
 /** The token of whoever looks at this page. If nobody is known, the page waits for a login, or is refused where there is none. */
 export async function identify(client) {
@@ -38,7 +39,7 @@ export async function identify(client) {
   if (name) return openAgain(client, addressFor(name));
   if (secure && !providers.length) return client.end(failure(NO_WAY_IN));
   const isStray = !client.error && OWN_STATE.test(new URLSearchParams(location.search).get("state"));
-  if (isStray) report(client, failure("this login was begun in another tab or at another address: log in again"));
+  if (isStray) report(client, failure("this login was started in another tab or at another address: log in again"));
   awaitLogin(client);
 }
 
@@ -73,13 +74,18 @@ function openAgain(client, address) {
   return new Promise(() => {}); // only the next page connects
 }
 
-/** authority: of the provider, if there are several. scope: what is asked for there. callback: the address that the provider knows
- * for this site, if it is neither that of the page nor /-/login of a node. */
+/**
+ * Starts a login.
+ *
+ * authority: the provider to use, if there are several.
+ * scope: the OAuth scope to request.
+ * callback: the redirect URI registered with the provider, if it is neither the page's URL nor a node's /-/login.
+ */
 export async function login(client, options) {
   try {
     await leadAway(client, options);
   } catch (error) {
-    report(client, error.reason ? error : failure(`the login cannot begin: ${error.message}`));
+    report(client, error.reason ? error : failure(`cannot start the login: ${error.message}`));
     throw client.isOver ? error : client.error;
   }
 }
@@ -93,12 +99,12 @@ async function leadAway(client, { authority, scope = "openid profile", callback 
     return openAs(name.includes("@") ? name : `${name}@local`); // nodes of 0.2.0 take no other
   }
   const provider = providers.find((each) => !authority || each.authority === authority);
-  if (!provider) throw failure(`nobody can log in ${authority ? `at ${authority}` : "here"}: ${ADD_LOGIN}`);
-  if (!crypto.subtle) throw failure("a page that logs people in needs https");
+  if (!provider) throw failure(`login is not configured for ${authority || "this cluster"}: ${ADD_LOGIN}`);
+  if (!crypto.subtle) throw failure("login requires a page that is served over HTTPS");
   const { issuer, client_id, audience } = provider;
   const discovery = `${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`;
   const { authorization_endpoint, token_endpoint } = await ask(discovery);
-  if (!authorization_endpoint || !token_endpoint) throw failure(`${discovery} lacks authorization_endpoint or token_endpoint`);
+  if (!authorization_endpoint || !token_endpoint) throw failure(`${discovery} is missing authorization_endpoint or token_endpoint`);
   const verifier = random();
   const state = random() + location.pathname;
   const redirect_uri = callback ?? location.origin + (isOfNode(client) ? PATH : location.pathname);
@@ -127,7 +133,10 @@ function forgetForGood(client) {
   Written.forget(client);
 }
 
-/** Forgets who it was in all open tabs, and what pages have kept. The provider may still know, so the next login tells it to ask again. */
+/**
+ * Logs the user out in all open tabs and deletes the offline data. The provider's session may persist, so the next login forces
+ * reauthentication.
+ */
 export async function logout(client) {
   forgetForGood(client);
   endLogins(client);
@@ -146,11 +155,11 @@ const failure = (message, more) => Object.assign(new Error(message), { reason: "
 
 /** An error of OAuth. `cause` is its code, such as "access_denied" if somebody has cancelled. */
 const refusal = ({ error = "no cause", error_description: why }) =>
-  failure(`the provider says ${error}${why ? `: ${why}` : ""}`, { details: { cause: error } });
+  failure(`the identity provider returned ${error}${why ? `: ${why}` : ""}`, { details: { cause: error } });
 
 function report(client, error) {
   if (client.isOver) return;
-  if (error.details?.cause !== "expired") warn("the login has failed", error); // that one is no author's fault
+  if (error.details?.cause !== "expired") warn("login failed", error); // that one is no author's fault
   client.showError(error);
 }
 
@@ -204,7 +213,7 @@ async function tokenOf(login, client) {
 async function cameBack(login, client) {
   const { from, state, verifier, redirect_uri } = login;
   const answer = Object.fromEntries(new URLSearchParams(location.search));
-  if (answer.state !== state) throw failure(`the login was not finished: the provider has not led back to ${redirect_uri}`);
+  if (answer.state !== state) throw failure(`the login did not complete: the provider did not redirect to ${redirect_uri}`);
   // The page has read its address already, and this was not its own.
   const opensAgain = from !== location.origin + location.pathname;
   let token;
@@ -244,14 +253,14 @@ async function borrowed(client, had) {
 /** What the provider answers. Throws if it refuses. */
 async function ask(address, request) {
   const passing = (message) => failure(message, { reason: "UNAVAILABLE", retryable: true });
-  const blocked = `allows no requests from ${location.origin} (CORS), or is not in --pages-reach`; // browsers do not say which
+  const blocked = `blocks requests from ${location.origin} (CORS), or is not in --pages-reach`; // browsers do not say which
   const response = await fetch(address, { ...request, signal: AbortSignal.timeout(PROVIDER_MS) }).catch(() => {
-    throw passing(`${address} does not answer, ${blocked}`);
+    throw passing(`${address} is unreachable, ${blocked}`);
   });
-  if (isBusy(response)) throw passing(`${address} answers with ${response.status}`);
+  if (isBusy(response)) throw passing(`${address} returned HTTP ${response.status}`);
   const answer = await response.json().catch(() => {});
-  if (!answer) throw passing(`${address} answers with ${response.status}, and not in JSON`); // or a hotel's network does
-  if (!response.ok && !answer.error) throw failure(`${address} answers with ${response.status}`);
+  if (!answer) throw passing(`${address} returned HTTP ${response.status} with a body that is not JSON`); // or a hotel's network does
+  if (!response.ok && !answer.error) throw failure(`${address} returned HTTP ${response.status}`);
   if (answer.error) throw refusal(answer);
   return answer;
 }
@@ -262,7 +271,7 @@ async function exchange({ client_id, audience, token_endpoint, refresh, profile,
   const { id_token, refresh_token = refresh, expires_in = LIFE_S } = answer;
   const kind = audience === client_id ? "id_token" : "access_token"; // the only one that is for this client itself
   const token = answer[kind];
-  if (!token) throw failure(`the provider gives no ${kind}`);
+  if (!token) throw failure(`the identity provider returned no ${kind}`);
   const life = 1000 * expires_in;
   const times = { renewAt: Date.now() + USED * life, endsAt: Date.now() + life };
   keep({ client_id, audience, token_endpoint, id, token, refresh: refresh_token, profile: claimsOf(id_token) ?? profile, ...times });
@@ -294,14 +303,14 @@ async function ofNode(client) {
   const [, space, key] = location.pathname.split("/");
   if (!key || !isOfNode(client)) return;
   const response = await fetch(`/${space}/${key}/-token?if-known`, { method: "POST", redirect: "manual" }); // a proxy may want a login
-  if (isBusy(response)) throw new Error(`the node answers with ${response.status}`);
+  if (isBusy(response)) throw new Error(`the node returned HTTP ${response.status}`);
   return response.ok ? response.text() : undefined; // an empty one if nobody is known
 }
 
 /** secure: whether names have to be proven. providers: where people can do that. */
 async function ways(client) {
   const response = await fetch(new URL(PATH, nodeOf(client)));
-  if (isBusy(response)) throw new Error(`the node answers with ${response.status}`);
+  if (isBusy(response)) throw new Error(`the node returned HTTP ${response.status}`);
   return response.ok ? response.json() : { secure: true, providers: [] };
 }
 

@@ -1,4 +1,4 @@
-// Live documents in a page. docs/authoring/browser.md is the manual, and moot.d.ts has the types.
+// The entry point of the browser client. See docs/authoring/browser.md for the manual and moot.d.ts for the types.
 //
 //   import { connect } from "/-/moot.js";
 //   const lobby = connect().document("chat/lobby");
@@ -11,12 +11,12 @@ export { bindText } from "./editing.js";
 export { pageAfter, pageBefore } from "./pages.js";
 export { Refused } from "./refused.js";
 
-/** Connects a page with the cluster. It returns at once, and what is sent meanwhile waits. */
+/** Creates a client and returns immediately. Operations are queued until the connection is open. */
 export function connect(options = {}) {
   return new Client(options);
 }
 
-/** A file as messages take it. */
+/** Encodes a file as a message parameter. */
 export async function newBlob(file) {
   let bytes = "";
   for (const byte of new Uint8Array(await file.arrayBuffer())) bytes += String.fromCharCode(byte);

@@ -1,9 +1,10 @@
-// Pages that survive a reload, also without a network. client.js loads this file for `connect({ offline: true })`, and tells it what
-// happens. disk.js has the database, outbox.js and kept_views.js what is in it, and service_worker.js the page itself.
+// Offline support, which lets a page survive a reload even without a network. client.js loads this module for `connect({ offline:
+// true })` and forwards its events to it. disk.js implements the database, outbox.js and kept_views.js manage its contents, and
+// service_worker.js caches the page itself.
 //
-// Invariants
-// - Nothing is sent before the cluster has said who this page is. So nobody's messages are sent as somebody else's.
-// - What one has left is neither shown nor sent while the page is another's.
+// Invariants:
+// - Nothing is sent until the cluster has confirmed the page's principal, so no message is sent under another user's identity.
+// - One user's stored data is neither shown nor sent while another user is logged in.
 
 import { Disk, erase } from "./disk.js";
 import { followedBy, KeptViews } from "./kept_views.js";
@@ -27,7 +28,7 @@ export async function keep(client) {
   keepPage(client);
 }
 
-/** Deletes what all pages of this site have kept. */
+/** Deletes the offline data of all pages of this site. */
 export async function forget() {
   const nothing = () => {}; // a browser that keeps nothing has no databases, caches or workers
   await erase().catch(nothing);
@@ -47,12 +48,18 @@ async function keepPage(client, isNew = false) {
     const files = performance.getEntriesByType("resource").map(({ name }) => name);
     if (isNew || !serviceWorker.controller) active.postMessage(files); // it has not seen them pass
   } catch (error) {
-    warn("this page cannot be opened without a network", error);
+    warn("cannot cache this page for offline use", error);
   }
 }
 
-/** last: who a page was, and at which cluster, that named itself as this one. who: the same of this page, once it is known.
- * left: tickets of messages of closed pages that the session does not have yet. gone: other pages take over what this one has. */
+/**
+ * The offline state of one client, which persists its views and pending writes.
+ *
+ * last: the principal and cluster of the last page that connected under the same name.
+ * who: the principal and cluster of this page, once known.
+ * left: the tickets of messages from closed pages that the session has not received yet.
+ * gone: aborted when other pages may take over this page's writes.
+ */
 class Kept {
   constructor(client, disk) {
     this.client = client;
@@ -148,9 +155,9 @@ class Kept {
       this.views.empty();
     }
     const stale = (isNew || last?.cluster !== cluster) && last && this.idOf(last.principal);
-    const saved = disk.savePerson(this.who, stale).catch((error) => warn("nothing is kept", error));
+    const saved = disk.savePerson(this.who, stale).catch((error) => warn("cannot store data", error));
     if (isOther && client.unsent) {
-      client.end(unknown(`messages of ${who.principal} wait here, and the page is ${principal}'s now: load it again`));
+      client.end(unknown(`the user changed from ${who.principal} to ${principal} while messages were pending: reload the page`));
       return false;
     }
     await saved;
@@ -223,7 +230,7 @@ class Kept {
     } catch (error) {
       if (client.kept !== this) return;
       this.isFull = true;
-      warn("messages are not kept", error);
+      warn("cannot store pending messages", error);
       // The next page would send once more what it finds without a number.
       const failed = () => isLate && client.end(unknown("the browser's database has failed"));
       await disk.saveWrites({ put: [], drop: changes.put }).catch(failed);
@@ -240,7 +247,7 @@ class Kept {
       client.ring(client.listeners);
     };
     const renamed = (records) => outbox.renamed(records);
-    const failed = (error) => warn("messages of closed pages are left", error);
+    const failed = (error) => warn("cannot restore the messages of closed pages", error);
     await this.disk.adopt(owner, outbox.name, { renamed, take, signal: this.gone.signal }).catch(failed);
     client.session.settings.queuedMax = WRITES_MAX - this.left.length;
   }
@@ -273,7 +280,7 @@ class Kept {
       return session && (cluster !== who.cluster || madeAt(session) > time + AHEAD_MS);
     };
     for (const event of outbox.restored(tickets.filter((ticket) => !isLost(ticket)))) client.step(event);
-    const error = unknown("it may have run in a cluster that is gone, or whose clock was wrong");
+    const error = unknown("the message may have executed, but the cluster has since been replaced or its clock was wrong");
     for (const ticket of tickets.filter(isLost)) {
       const answered = { type: "answered", ticket, error };
       this.write(outbox.step({}, { frames: [], happened: [answered] }));

@@ -1,9 +1,13 @@
-// The writes of a page that have no answer yet, as they lie on the disk, so that the next page goes on with them. It takes each step
-// of session.js, and returns what changes on the disk. It has no disk itself.
+// The persistent queue of a page's unacknowledged writes, from which the next page resumes. It observes each step of session.js
+// and returns the changes to store. It performs no I/O.
 //
-// Invariant: a write that is on the disk without a number has never left. So what may have run is never sent under another number.
+// Invariant: a stored write without a sequence number has never been sent. A write that may have executed is therefore never
+// resent under a different number.
 
-/** A record is {id: [outbox, place], space, key, write}, and once the write is sent also {session, sequence, cluster}. */
+/**
+ * The stored records of one page's pending writes. A record is {id: [outbox, place], space, key, write}, and gains {session,
+ * sequence, cluster} when the write is sent.
+ */
 export class Outbox {
   /** name: no other page ever has the same. */
   constructor(session, name) {

@@ -1,5 +1,5 @@
-// Applies patches of documents to views: JSON Patch (RFC 6902), and "splice" for texts, whose places count code points.
-// An addition comes behind all other members, or brings the `order` of all.
+// Applies deltas to views. A delta is a JSON Patch (RFC 6902) with an additional "splice" operation for text, whose offsets count
+// code points. An added member is placed last, unless the operation specifies the `order` of all members.
 
 /** Whether a place is within a character that JavaScript counts as two. */
 export const isPair = (text, at) => text.codePointAt(at - 1) > 0xffff;
@@ -8,7 +8,7 @@ export const isPair = (text, at) => text.codePointAt(at - 1) > 0xffff;
 export function unitsAfter(text, from, points) {
   let at = from;
   for (; points > 0 && at < text.length; points--) at += isPair(text, at + 1) ? 2 : 1;
-  if (points > 0) throw new RangeError("outside the text");
+  if (points > 0) throw new RangeError("invalid offset");
   return at;
 }
 
@@ -67,20 +67,20 @@ function change(parent, name, { op, value, order = [], at, delete: remove, inser
     } else if (name <= parent.length) {
       parent.splice(name, 0, value);
     } else {
-      throw new RangeError(`there is no ${name}`);
+      throw new RangeError(`invalid path ${name}`);
     }
     return;
   }
   const before = member(parent, name);
   if (op === "replace") own(parent, name, value);
   else if (op === "splice") own(parent, name, spliced(before, at, remove, insert));
-  else if (op !== "remove") throw new TypeError(`there is no ${op}`);
+  else if (op !== "remove") throw new TypeError(`invalid op ${op}`);
   else if (Array.isArray(parent)) parent.splice(name, 1);
   else delete parent[name];
 }
 
 function member(parent, name) {
-  if (Object(parent) !== parent || !Object.hasOwn(parent, name)) throw new RangeError(`there is no ${name}`);
+  if (Object(parent) !== parent || !Object.hasOwn(parent, name)) throw new RangeError(`invalid path ${name}`);
   return parent[name];
 }
 

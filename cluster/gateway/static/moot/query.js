@@ -1,41 +1,40 @@
-// An aggregate over all documents of a space, or a page of one of its indexes. It follows every change.
+// Live queries: subscriptions to an aggregate over a space, or to a page of one of its indexes.
 
 import { LiveDocument } from "./document.js";
 
-/** The cluster serves it like a document without a key, whose arguments are the page. */
+/** A subscription to a query. The cluster serves it as a document without a key, whose view arguments specify the page. */
 export class LiveQuery {
   constructor(client, space, name, page) {
     this.followed = new LiveDocument(client, `${space}/`, page);
     this.followed.query = name.replace("/", ".");
   }
 
-  /** The rows of an index, or the measures of an aggregate; undefined until they are here. Rows that did not change are the same
-   * objects as before. */
+  /** The rows of an index or the measures of an aggregate, or undefined until they arrive. Unchanged rows keep their identity. */
   get rows() {
     return this.followed.view?.rows ?? this.followed.view?.value;
   }
 
-  /** `more` takes this as `after`, for the next page. Empty if there is none. */
+  /** The cursor to pass to `more` as `after` for the next page. Empty on the last page. */
   get next() {
     return this.followed.view?.next;
   }
 
-  /** How many documents are missing, because their export fails or is too large. */
+  /** The number of documents omitted because their export failed or is too large. */
   get leftOut() {
     return this.followed.view?.left_out;
   }
 
-  /** Why it is not followed. */
+  /** The error that ended the subscription. */
   get error() {
     return this.followed.error;
   }
 
-  /** Tells a listener the rows, now and after each change. Returns what ends that. */
+  /** Calls the listener with the rows, immediately and after each change. Returns a function that unsubscribes. */
   subscribe = (listener) => this.followed.subscribe(() => listener(this.rows));
 
-  /** The same, but first when the rows are here. */
+  /** Like `subscribe`, but does not call the listener until the rows have arrived. */
   watch = (listener) => this.subscribe((rows) => rows && listener(rows));
 
-  /** Asks for another page, such as a longer one. The old rows stay until it is here. */
+  /** Switches to another page, such as a longer one. The current rows remain until the new ones arrive. */
   more = (page) => this.followed.show({ ...this.followed.arguments, ...page });
 }

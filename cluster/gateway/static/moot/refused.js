@@ -1,6 +1,6 @@
-// What pages are told when the cluster refuses something.
+// The error class that the client exposes to pages, and console warnings.
 
-/** Why an operation, a watch or a connection was refused. name: the author's class of a declared refusal, otherwise the reason. */
+/** The error for a failed operation, watch or connection. `name` is the class of a declared refusal, or else the reason. */
 export class Refused extends Error {
   constructor({ reason, message, applied = "unknown", details = {} }) {
     super(message || reason);
@@ -13,5 +13,5 @@ export class Refused extends Error {
   }
 }
 
-/** Tells authors why a page shows nothing. */
+/** Logs a warning that helps developers diagnose an empty page. */
 export const warn = (what, { reason, message }) => console.warn(`moot: ${what}: ${message || reason}`);

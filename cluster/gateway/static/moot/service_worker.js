@@ -1,7 +1,7 @@
-// Keeps pages of documents with their files, so that they open without a network. offline.js registers it for the page of a document.
+// A service worker that caches a document's page and static files so that the page opens offline. offline.js registers it.
 //
-// The network comes first, so a page is as new as its node. What the node refuses now is not kept any longer. Data of documents pass
-// by: offline.js keeps those.
+// The strategy is network-first, so an online page is always current, and a resource that the node now rejects is evicted.
+// Document data bypasses this cache, because offline.js stores it.
 
 const CACHE = "moot";
 const BYTES_MAX = 40 * 1024 * 1024; // disk.js has 10 MB more, for views

@@ -1,11 +1,11 @@
-// The client's side of the session protocol. It takes what the page wants and the frames of the server, and returns the frames to
-// send and the news for the page. It has no socket and no clock.
+// The client side of the session protocol, as a sans-I/O state machine. It consumes the page's requests and the server's frames,
+// and returns the frames to send and the events for the page.
 //
-// It is the machine of cluster/session/client.py, without time limits for single operations: tests compare the two step by step.
-// - Every operation gets one answer. Writes to a document run in their order, each at most once.
-// - After a lost connection writes without an answer are sent again under their numbers, and watches go on where they were.
-// - The positions of a document that the page sees never go back.
-// Python has no counterpart of one event: `restored` goes on with the writes of an earlier page, for offline.js.
+// It is equivalent to cluster/session/client.py without per-operation deadlines, and tests compare the two step by step.
+// - Every operation gets exactly one result. Writes to a document execute in order, each at most once.
+// - After a reconnect, unacknowledged writes are resent with their sequence numbers, and watches resume from their positions.
+// - The positions that the page observes for a document never decrease.
+// Only the event `restored`, with which offline.js resumes the writes of an earlier page, has no counterpart in Python.
 
 const UNWATCH_RESERVE = 64;
 const FORGOTTEN_MAX = 3;
@@ -33,7 +33,7 @@ const START_OVER = new Set(["POSITION_REWOUND", "HISTORY_TRIMMED"]);
 
 const isOutcome = (error) => !error || CONSUMING.has(error.reason) || error.details?.consumed === "yes";
 const failure = (reason, message, applied) => ({ reason, message, applied });
-const IN_DOUBT = { error: failure("OUTCOME_UNKNOWN", "it may have run", "unknown") };
+const IN_DOUBT = { error: failure("OUTCOME_UNKNOWN", "outcome unknown", "unknown") };
 /** The size of a value on its way. Files are ASCII, which is not copied to be measured. */
 export const bytesOf = (value) => {
   const text = JSON.stringify(value) ?? "";
@@ -42,9 +42,13 @@ export const bytesOf = (value) => {
 /** Whether a position is before another one (below 0), the same (0), or after it. Without one it is the begin. */
 export const compare = (one, other) => (one?.epoch ?? 0) - (other?.epoch ?? 0) || (one?.index ?? 0) - (other?.index ?? 0);
 
-/** The writes of one document and their numbers. position: the last one that this page has seen of the document.
+/**
+ * The pending writes to one document, with their sequence numbers.
  *
- * earlier: how many others come first, from earlier pages. later: those that wait for these. */
+ * position: the latest position of the document that this page has observed.
+ * earlier: the number of write queues from earlier pages that must finish first.
+ * later: the queue that waits for this one.
+ */
 class Writes {
   constructor(space, key, session) {
     Object.assign(this, { space, key, session });
@@ -300,7 +304,7 @@ export class Session {
       const { queuedMax } = this.settings;
       const error =
         this.queued >= queuedMax
-          ? failure("OVERLOADED", `${queuedMax} operations wait`, "no")
+          ? failure("OVERLOADED", `${queuedMax} operations queued`, "no")
           : this.excess(intent.size);
       if (error) {
         this.effects.happened.push({ type: "answered", ticket: intent.ticket, error });
@@ -343,7 +347,7 @@ export class Session {
   /** Why no gateway takes a payload of this size; nothing if it does. */
   excess(size) {
     const most = this.limits.payload_bytes_max;
-    return size > most && failure("TOO_LARGE", `a payload has at most ${most} bytes`, "no");
+    return size > most && failure("TOO_LARGE", `payload exceeds ${most} bytes`, "no");
   }
 
   /** Takes back a write or an addition that was never sent. Another one goes on. */

@@ -1,4 +1,5 @@
-// One login for all open tabs of a site. They tell each other, so no token lies where it outlasts the tabs.
+// Shares one login among all open tabs of a site. The tabs exchange tokens over a BroadcastChannel, so no stored token outlives
+// them.
 
 const ANSWER_MS = 2000; // the other tab may have to ask the provider first
 

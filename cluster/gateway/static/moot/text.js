@@ -1,8 +1,8 @@
-// A text that several people edit at the same time, as its author sees it: the machine of cluster/client/local_text.py.
+// The local state of a collaboratively edited text, equivalent to the state machine in cluster/client/local_text.py.
 //
-//     own text = the document's text at index `base` + the edit under way + edits that wait to be sent
+//     local text = the document's text at index `base` + the edit in flight + the queued edits
 //
-// Places count code points, as in the document. A splice is [at, remove, insert].
+// Offsets count code points, as in the document. A splice is [at, remove, insert].
 
 import { isPair, spliced } from "./patch.js";
 
@@ -38,7 +38,10 @@ export function difference(before, after) {
   return change ? [spliceOf(before, change)] : [];
 }
 
-/** An edit that is carried over others: where it inserts, and the ranges that it removes. See documents/state/splices.py. */
+/**
+ * An edit that is being transformed against concurrent splices: its insertion point and the ranges that it removes. See
+ * documents/state/splices.py.
+ */
 class Edit {
   constructor([at, removed]) {
     this.point = at;

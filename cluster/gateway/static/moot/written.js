@@ -1,6 +1,6 @@
-// What was written before a login. It waits in the tab while somebody is away to log in, and the next page sends it.
+// Preserves unsent messages across a login redirect. They are stored in the tab's sessionStorage, and the next page sends them.
 //
-// Invariant: a message is sent by the page that takes it out of the tab, and by no other.
+// Invariant: only the page that removes a message from the storage sends it.
 
 const WRITTEN = "moot-written "; // in sessionStorage, with the address of the cluster; client.js looks whether it is there
 
@@ -12,7 +12,12 @@ export function takeBack(client, ticket) {
   client.step({ type: "withdrawn", ticket });
 }
 
-/** by: who wrote it, if the cluster knew. tickets: what of it this page has, and does not send before `take`. */
+/**
+ * The messages that were saved across a login redirect.
+ *
+ * by: the principal that wrote them, if known.
+ * tickets: those of the messages that this page holds. It does not send them before `take`.
+ */
 export class Written {
   constructor(client, by, tickets) {
     this.client = client;
