@@ -1,9 +1,10 @@
 #!/usr/bin/env node
-// Builds a document in TypeScript: `node build.js FOLDER`. The package.json of the folder names its file, as "moot": {"document":
-// "tally.ts"} does. `moot dev` and `moot space deploy` run this by themselves. Types are not checked here: that is for `tsc`.
+// Builds a TypeScript document: `node build.js DIRECTORY`. The directory's package.json names the source file, for example
+// "moot": {"document": "tally.ts"}. `moot dev` and `moot space deploy` run this script automatically. It does not check types:
+// use `tsc` for that.
 //
-// build/ then has what is deployed: the program, its manifest, maps that lead from lines of both to the author's files, and static/,
-// in which the scripts of pages are built too. Several tests may build at once, so each file is replaced as a whole.
+// The output in build/ is what gets deployed: the program, its manifest, source maps for both, and static/ with the compiled page
+// scripts. Several tests may build concurrently, so each file is replaced atomically.
 
 import buffer from "node:buffer";
 import { existsSync, mkdirSync, readFileSync, readdirSync, realpathSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -24,10 +25,10 @@ const BEGIN_MS_MAX = 10_000;
 const NODE = "es2023", BROWSER = "es2022";
 
 async function build(folder) {
-  if (LIBRARY === undefined) throw new Wrong(`documents in TypeScript need Node.js 20.11 or later, and this is ${process.version}`);
+  if (LIBRARY === undefined) throw new Wrong(`TypeScript documents require Node.js 20.11 or later, but this is ${process.version}`);
   const named = packageOf(folder).moot?.document;
-  if (typeof named !== "string") throw new Wrong('package.json: it names no document, as "moot": {"document": "tally.ts"} does');
-  if (!existsSync(join(folder, named))) throw new Wrong(`package.json: there is no ${named}`);
+  if (typeof named !== "string") throw new Wrong('package.json: no document is specified; add, for example, "moot": {"document": "tally.ts"}');
+  if (!existsSync(join(folder, named))) throw new Wrong(`package.json: the document file ${named} does not exist`);
   const bundle = await bundler(folder), stem = basename(named, extname(named)), program = `${stem}.js`;
   const made = async (others) => {
     const { text, map } = await compiled(bundle, join(folder, named), others, program);
@@ -55,7 +56,7 @@ function packageOf(folder) {
   try {
     return JSON.parse(new TextDecoder().decode(readFileSync(join(folder, "package.json")))); // this drops the mark that Windows writes
   } catch (error) {
-    throw error instanceof SyntaxError ? new Wrong("package.json: it is no JSON in UTF-8") : error;
+    throw error instanceof SyntaxError ? new Wrong("package.json: the file is not valid UTF-8 JSON") : error;
   }
 }
 
@@ -65,7 +66,7 @@ const onlyUtf8 = {
   setup: (build) =>
     build.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {
       if (path.includes("/node_modules/") || buffer.isUtf8(readFileSync(path))) return undefined;
-      return { errors: [{ text: `${relative(build.initialOptions.absWorkingDir, path)} is not in UTF-8: save it so` }] };
+      return { errors: [{ text: `${relative(build.initialOptions.absWorkingDir, path)} is not valid UTF-8: save it with that encoding` }] };
     }),
 };
 
@@ -138,7 +139,7 @@ function described(loaded, places, file) {
   const description = new Description(loaded, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
     if (part.document === description.document && !Object.values(module).includes(part)) {
-      findings.push(`${places.of(part)}: export this ${part.kind}, because its export is its name`);
+      findings.push(`${places.of(part)}: export this ${part.kind}, because the export provides its name`);
     }
   }
   if (findings.length > 0) throw new Wrong(findings.join("\n"));
@@ -186,7 +187,7 @@ function replace(target, files) {
 try {
   await build(realpathSync(process.argv[2] ?? "."));
 } catch (error) {
-  if (error.syscall !== undefined) console.error(`the build must read the project, and write to ${TARGET}/ there: ${error.message}`);
+  if (error.syscall !== undefined) console.error(`the build must be able to read the project and write to its ${TARGET}/ directory: ${error.message}`);
   else if (!(error instanceof Wrong)) throw error;
   else if (error.message) console.error(error.message);
   process.exitCode = 1;

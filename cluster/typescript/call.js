@@ -1,6 +1,7 @@
-// The call that runs, and what stands in for the machine meanwhile: the clock, random numbers and the console.
+// The state of the current call, and deterministic replacements for the clock, random numbers and the console.
 //
-// A program runs once, and each call begins with the memory that it has left. So a call changes variables, and nobody resets them.
+// A program is initialized once, and every call starts from the resulting memory. Variables therefore need no reset between
+// calls.
 
 import { refuseLanguages } from "./languages.js";
 import { shown } from "./values.js";

@@ -1,4 +1,4 @@
-// The types of "moot-client" as a package: those of the client for browsers, and documents in TypeScript as pages have them.
+// Type declarations for the package "moot-client": the browser client, plus typed handles for documents written in TypeScript.
 
 import type { LiveDocument } from "../moot.js";
 import type { CreationOf, EventsOf, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
@@ -6,7 +6,10 @@ import type { CreationOf, EventsOf, MessagesOf, PresenceOf, ViewOf } from "./out
 export * from "../moot.js";
 export type { Listed, Measured, ViewOf } from "./outside.js";
 
-/** A document in a page: `const auction: Live<typeof module> = connect().document()`, after `import type * as module from "../auction"`. */
+/**
+ * A typed handle to a document. After `import type * as module from "../auction"`, write `const auction: Live<typeof module> =
+ * connect().document()`.
+ */
 export interface Live<M> extends LiveDocument<ViewOf<M>, MessagesOf<M>, EventsOf<M>, CreationOf<M>> {
   present(value: (PresenceOf<M> & object) | null): void;
 }

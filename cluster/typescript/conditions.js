@@ -1,9 +1,10 @@
-// Policies are arrow functions that a node asks for each row and viewer. So they become conditions of the manifest, which run without
-// the program. This reads the text of the function: comparisons, &&, || and ! of fields, the viewer and constants, what is in a field,
-// and calls of other policies.
+// Compiles policies to conditions in the manifest. A node evaluates a policy for every row and viewer, so conditions run without
+// starting the program. This module parses the source text of a policy's arrow function. It supports comparisons, &&, || and !
+// over fields, the viewer and constants, as well as lookups in fields and calls to other policies.
 //
-// A term is what a part of that text means. spelt: in the manifest. type: of a field. fields: of the document or a row. constant: what
-// the build knows already. found: the condition under which a lookup finds something.
+// A term is the parsed form of a subexpression. `spelt` is its text in the manifest, `type` the type of a field, `fields` the
+// fields of the document or a row, `constant` a value known at build time, and `found` the condition under which a lookup
+// succeeds.
 
 /** The name of the policy that guards a part. verb: what it admits to, such as `hears`. */
 export const policyName = (verb, name) => `${verb}_${name}`;
@@ -59,7 +60,7 @@ class Reader {
     this.#outer = outer;
     const arrow = this.#tokens.indexOf("=>"), head = this.#tokens.slice(0, arrow).join(" ").replace(/^\((.*)\)$/, "$1");
     if (arrow < 0 || this.#tokens[arrow + 1] === "{" || !/^[\w$, ]*$/.test(head)) {
-      throw new TypeError(`a policy is an arrow function of one expression, as (doc, who) => doc.owner === who is: ${this.#text}`);
+      throw new TypeError(`a policy must be an arrow function with a single expression, such as (doc, who) => doc.owner === who; got ${this.#text}`);
     }
     head.split(",").forEach((name, at) => this.#named.set(name.trim(), terms[at]));
     this.#at = arrow + 1;
@@ -74,9 +75,9 @@ class Reader {
 
   #took(...tokens) { return tokens.includes(this.#next) && this.#tokens[this.#at++]; }
 
-  #refuse(what = "this end") {
-    const way = "Let a handler store the answer in a field";
-    throw new TypeError(`a policy compares and looks up fields and constants, and cannot have ${what}: ${this.#text}. ${way}`);
+  #refuse(what = "an incomplete expression") {
+    const way = "Compute the value in a handler and store it in a field";
+    throw new TypeError(`a policy can only compare and look up fields and constants, so it cannot have ${what}: ${this.#text}. ${way}`);
   }
 
   /** A term as something that is compared. */
@@ -142,7 +143,7 @@ class Reader {
       return Number.isFinite(constant) ? { constant: -constant } : undefined;
     }
     if (LITERAL.test(token)) return { constant: Function(`return ${token}`)() };
-    if (this.#named.has(token)) return this.#named.get(token) ?? this.#refuse(`${token}, because only policies of tables get a row`);
+    if (this.#named.has(token)) return this.#named.get(token) ?? this.#refuse(`${token}, because only table policies receive a row`);
     if (!NAME.test(token)) return undefined;
     try {
       return { constant: this.#outer(token) };
@@ -153,7 +154,7 @@ class Reader {
 
   /** Another policy is written out in place. */
   #called({ constant, written }) {
-    if (typeof constant !== "function" || !String(constant).includes("=>")) this.#refuse(`${written}(), which is no policy`);
+    if (typeof constant !== "function" || !String(constant).includes("=>")) this.#refuse(`${written}(), which is not a policy`);
     return { spelt: `(${new Reader(constant, this.#terms(")"), this.#outer).whole()})` };
   }
 

@@ -1,4 +1,4 @@
-// `ctx`: the command that a handler answers, and what it can make happen later or elsewhere.
+// The handler context `ctx`: the current command, and the methods that schedule alarms and contact other parties.
 
 import { below, call, newId } from "./call.js";
 import { policyName } from "./conditions.js";

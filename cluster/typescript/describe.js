@@ -1,4 +1,4 @@
-// The manifest of a document, from the exports of its file. docs/authoring/wasm.md says what each member means.
+// Generates a document's manifest from the exports of its module. docs/authoring/wasm.md defines the manifest's members.
 
 import { condition, policyName } from "./conditions.js";
 import { anyone } from "./document.js";
@@ -19,7 +19,12 @@ function typed({ spelt, given, before }) {
 const spelt = (types) => Object.fromEntries(Object.entries(types).map(([name, type]) => [name, type.spelt]));
 const allTyped = (types) => Object.fromEntries(Object.entries(types).map(([name, type]) => [name, typed(type)]));
 
-/** Describes one module. manifest: what it gives. parts: the author's part behind each member, by its path, such as `messages.bid`. */
+/**
+ * The description of one document module.
+ *
+ * manifest: the generated manifest.
+ * parts: the declaration behind each manifest member, by path, such as `messages.bid`.
+ */
 export class Description {
   parts = new Map();
   #records = new Map();
@@ -34,7 +39,7 @@ export class Description {
     this.#refuse = refuse;
     this.#names = new Map([...Object.entries(module).map(([name, part]) => [part, { name }]), ...elsewhere]);
     const documents = Object.values(module).filter((part) => part?.kind === "document");
-    if (documents.length !== 1) throw new Wrong(`a document's file exports one document(), and this one ${documents.length}`);
+    if (documents.length !== 1) throw new Wrong(`a document's file must export exactly one document(), but this one exports ${documents.length}`);
     [this.document] = documents;
     const { state, visible, add, gate, listing, version = 1, onMissing = "refuse", space } = this.document;
     this.manifest = { ...file, version, on_missing: onMissing, ...(space && { space }), records: {}, policies: {}, fields: {} };
@@ -57,7 +62,7 @@ export class Description {
 
   #describe(name, part) {
     const member = MEMBERS[part.kind], { args = {}, returns, value, body, fields = {}, before, allow = anyone, to = anyone } = part;
-    if (part.document !== undefined && part.document !== this.document) this.#refuse(part, "this is a part of another document");
+    if (part.document !== undefined && part.document !== this.document) this.#refuse(part, "this part belongs to another document");
     for (const type of [...Object.values(args), ...Object.values(fields), returns, value, body]) if (type) this.#noteRecords(type);
     const taken = { args: allTyped(args) }, result = returns?.spelt && { result: returns.spelt };
     const guarded = (option, policy, verb) => !policy.anyone && { [option]: this.#policy(policy, verb, name, part) };
@@ -88,7 +93,7 @@ export class Description {
     }[part.kind]?.() ?? {};
     const called = { upgrade: part.since, record_upgrade: `${part.since} ${returns?.spelt}` }[part.kind] ?? name;
     if (!ONCE.has(part.kind)) return this.#put(member, called, described, part);
-    if (member in this.manifest) this.#refuse(part, `there is another ${part.kind}()`);
+    if (member in this.manifest) this.#refuse(part, `${part.kind}() is declared more than once`);
     this.manifest[member] = described;
     this.parts.set(member, part);
   }
@@ -101,7 +106,7 @@ export class Description {
 
   #aggregated(part) {
     const { source, gate, measures } = part;
-    if (source?.kind !== "export" || source.document !== this.document) this.#refuse(part, "an aggregate adds up an export of its own document");
+    if (source?.kind !== "export" || source.document !== this.document) this.#refuse(part, "an aggregate's source must be an export of the same document");
     return { source: this.#names.get(source)?.name, gate: gate?.anyone ? "anyone" : this.#condition(gate, part, ["who"]), measures };
   }
 
@@ -113,7 +118,7 @@ export class Description {
 
   #put(member, name, value, part) {
     this.manifest[member] ??= {};
-    if (Object.hasOwn(this.manifest[member], name)) this.#refuse(part, `there is another ${name}`);
+    if (Object.hasOwn(this.manifest[member], name)) this.#refuse(part, `${name} is declared more than once`);
     this.manifest[member][name] = value;
     this.parts.set(`${member}.${name}`, part);
   }
@@ -140,10 +145,10 @@ export class Description {
     type.of?.forEach((inner) => this.#noteRecords(inner));
     if (type.kind !== "record") return;
     const known = this.#records.get(type.spelt);
-    if (known !== undefined && known.fields !== type.fields) this.#refuse(type, `there is another record ${type.spelt}`);
+    if (known !== undefined && known.fields !== type.fields) this.#refuse(type, `record ${type.spelt} is declared more than once`);
     this.#records.set(type.spelt, type);
   }
 }
 
-/** Something is wrong with the author's files. The message says all. */
+/** An error in the author's files. Its message is shown without a stack trace. */
 export class Wrong extends Error {}

@@ -1,7 +1,7 @@
-// What authors of documents import: document.d.ts has the types and says what each function is for.
+// The API for writing documents. document.d.ts declares its types and documents each function.
 //
-// A part of a document is the object that the author gives, with its kind. Its name is that of its export, so only those who have the
-// whole module know it: handle.js and describe.js.
+// A part of a document, such as a handler or a view, is the author's object tagged with its kind. Its name is the name of its
+// export, which only code with access to the whole module knows: handle.js and describe.js.
 
 import { linkTo } from "./others.js";
 import { bool, declared, dict, maybe, str } from "./values.js";
@@ -55,10 +55,10 @@ export const measure = {
   index: (by, options) => ({ kind: "index", by, ...options }),
 };
 
-/** What handlers throw to refuse a command. arguments: what it tells, as JSON. */
+/** The base class of the errors that handlers throw to refuse a command. `arguments` holds the error's fields as JSON. */
 export class Refused extends Error {}
 
-/** The request cannot be read: status 400. */
+/** The error for a malformed HTTP request, which results in status 400. */
 export class BadRequest extends Refused {
   constructor(message) {
     super(message);

@@ -1,4 +1,4 @@
-// Runs a document where it is deployed: from a request to an answer, both in JSON. docs/authoring/wasm.md has their members.
+// The entry point of a deployed document, which turns a JSON request into a JSON response. docs/authoring/wasm.md defines both.
 
 import { call } from "./call.js";
 import { contextOf } from "./context.js";

@@ -1,4 +1,4 @@
-// What JavaScript does by the language of its user. A document has none: all nodes must come to the same result.
+// Locale-independent replacements for JavaScript's locale-sensitive methods, so that all nodes compute the same result.
 
 const compared = (one, other) => (one < other ? -1 : one > other ? 1 : 0);
 const letters = (text) => text.replace(/[\u0300-\u036f]/g, "").toLowerCase();

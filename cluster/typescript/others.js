@@ -1,4 +1,4 @@
-// Other documents: links to what they export, and the names of their parts where there is no file to import.
+// References to other documents: links to their exports, and declarations of their parts when their module cannot be imported.
 
 import { read } from "./reading.js";
 import { declared, list, maybe, str } from "./values.js";

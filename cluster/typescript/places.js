@@ -1,4 +1,5 @@
-// Knows where the author has written what: by the source map of the program, and by the traces of the calls that declare parts.
+// Maps declarations and errors to lines in the author's source, using the program's source map and the declarations' stack
+// traces.
 
 import { readFileSync } from "node:fs";
 import { SourceMap } from "node:module";

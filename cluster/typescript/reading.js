@@ -1,4 +1,4 @@
-// The document as views and exports have it: `doc` that only reads. Nothing is looked for afterwards, so rows are what was read.
+// The read-only `doc` that views and exports receive. It needs no change detection, so rows are returned as they were read.
 
 /** The JSON of a field, or of one row; undefined if there is none. */
 export function read(field, key = "") {

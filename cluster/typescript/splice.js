@@ -1,4 +1,4 @@
-// What has changed in a long text, so that viewers are not sent all of it.
+// Computes the changed range of a long text, so that viewers receive only that range.
 
 /** The longest length, up to a limit, for which something holds. It holds for all shorter ones. */
 function longest(limit, holds) {

@@ -1,7 +1,7 @@
-// The document as handlers have it that write: `doc`. Fields and rows are read when they are first used. Their values are ordinary
-// objects, and what has changed in them is found by comparing them with copies when the handler has ended.
+// The mutable `doc` that handlers receive. Fields and rows are loaded on first use. Their values are ordinary objects, and
+// changes are detected after the handler returns by comparing each value with a copy.
 //
-// A handler may go through thousands of rows, so little is done for each of them.
+// A handler may iterate over thousands of rows, so the work per row must stay small.
 
 import { newId } from "./call.js";
 import { nameOf, read, withoutOthers } from "./reading.js";

@@ -1,49 +1,57 @@
-// The types of test.js: tests of a document, in vitest or another runner.
+// Type declarations for test.js, the API for testing documents with Vitest or another test runner.
 
 import type { Page, Refused } from "../moot.js";
 import type { Request } from "./document.js";
 import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
 export interface Options {
-  /** Who creates the document. Default: "creator@test". */
+  /** The principal that creates the document. Default: "creator@test". */
   by?: string;
-  /** Of all that is random. Default: 0. */
+  /** The seed for all randomness. Default: 0. */
   seed?: number;
-  /** The document's name in its space. Default: "document". */
+  /** The document's key within its space. Default: "document". */
   key?: string;
-  /** Of its code, if that is not this project's: the folder of another one, or a file in Python. */
+  /** The path of the document's code, if it is not this project: another project's directory, or a Python file. */
   path?: string;
 }
 type Creation<M, O> = {} extends CreationOf<M> ? [args?: CreationOf<M>, options?: O] : [args: CreationOf<M>, options?: O];
 
-/** Create a document in a cluster of one, without sockets, disks or waiting. M: the type of its module. args: of its constructor. */
+/**
+ * Creates a document in a simulated single-node cluster, without sockets, disks or real delays. M is the type of the document's
+ * module, and `args` are the constructor's arguments.
+ */
 export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<M>>;
 
-/** Runs a scenario with each secret, and rejects unless the viewer receives the same bytes every time. The scenario creates its own
-    simulations. It also rejects if two secrets are equal, the viewer receives nothing, or the scenario does not repeat itself. */
+/**
+ * Asserts that a viewer cannot learn a secret. Runs the scenario once with each secret, and rejects unless the viewer receives
+ * the same bytes every time. The scenario must create its own simulations. Also rejects if two secrets are equal, the viewer
+ * receives nothing, or the scenario is not deterministic.
+ */
 export function assertHidden<S>(scenario: (secret: S) => Promise<unknown>, options: { secrets: readonly S[]; viewer: string }): Promise<void>;
 
 export interface Simulation<M> {
-  /** Somebody with a connection: "ann@acme". */
+  /** Returns a client that acts as the given principal, such as "ann@acme". */
   visitor(who: string): Visitor<M>;
-  /** Creates another document in the same cluster, for links and messages. Time passes for both. */
+  /** Creates another document in the same cluster, to test links and messages. Both documents share one clock. */
   beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
-  /** Deploys other code to its space: by default this project's. force: also if messages of the old code would be refused. Resolves to
-      the same simulation, with the types of the new code. */
+  /**
+   * Deploys new code to the document's space, by default this project's code. With `force`, deploys even if the new code would
+   * reject messages that the old code accepts. Resolves to the same simulation, typed for the new code.
+   */
   deploy<N = M>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
-  /** Lets so many milliseconds pass. Alarms ring at their times. */
+  /** Advances the clock by the given number of milliseconds. Alarms fire at their scheduled times. */
   advance(ms: number): Promise<void>;
-  /** The time that handlers have now. */
+  /** Returns the current time as handlers see it. */
   now(): Promise<Date>;
-  /** Restarts the node. Nothing may be lost. */
+  /** Restarts the node. All state must survive the restart. */
   restart(): Promise<void>;
-  /** Runs the whole log again. Resolves to whether everything was as before. */
+  /** Replays the entire log, and resolves to whether the results are identical. */
   replay(): Promise<boolean>;
-  /** All fields, also private ones. */
+  /** Returns all fields, including private ones. */
   state(): Promise<Record<string, any>>;
 }
 
-/** What a request brings: one of `json`, `form` and `body`, which has a `media_type`. */
+/** The contents of an HTTP request. Set one of `json`, `form` and `body`. `media_type` describes `body`. */
 export interface Sent {
   json?: unknown;
   form?: Record<string, string>;
@@ -59,24 +67,27 @@ export interface Answer {
 }
 
 export interface Visitor<M> {
-  /** Sends a message, like a page. A refusal rejects the promise: `name` is its export. */
+  /** Sends a message, as a page would. A refusal rejects the promise with an error whose `name` is the refusal's export name. */
   send<C extends keyof MessagesOf<M> & string>(
     channel: C,
     ...rest: {} extends MessagesOf<M>[C]["parameters"]
       ? [parameters?: MessagesOf<M>[C]["parameters"]]
       : [parameters: MessagesOf<M>[C]["parameters"]]
   ): Promise<MessagesOf<M>[C]["result"]>;
-  /** Sends an HTTP request to the document: `ann.http("GET", "/bids/bob@acme")`. It fails like a message, without a status. */
+  /**
+   * Sends an HTTP request to the document, such as `ann.http("GET", "/bids/bob@acme")`. A failure rejects the promise as for a
+   * message, without an HTTP status.
+   */
   http(method: Request["method"], path: string, sent?: Sent): Promise<Answer>;
-  /** What he sees now. arguments: of views, by their names. A view that fails rejects the promise. */
+  /** Returns the principal's current view. `args` holds the view arguments by view name. Rejects if a computed view fails. */
   view(args?: Record<string, object>): Promise<ViewOf<M>>;
-  /** A screen that follows the document. */
+  /** Subscribes to the document. */
   watch(args?: Record<string, object>): Promise<Screen<M>>;
-  /** The measures of an aggregate over all documents of the space. */
+  /** Returns the measures of an aggregate over all documents of the space. */
   aggregate<A extends keyof AggregatesOf<M> & string>(name: A): Promise<Measured<AggregatesOf<M>[A]>>;
-  /** A page of one of its indexes: `find("Board/mine", { limit: 20 })`. */
+  /** Returns a page of an aggregate's index, such as `find("Board/mine", { limit: 20 })`. */
   find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string }>;
-  /** The questions to him. */
+  /** Returns the open asks that are addressed to this principal. */
   asks(): Promise<{ id: string; request: any }[]>;
   answer(ask: string, value: unknown): Promise<unknown>;
   delete(): Promise<void>;
@@ -84,12 +95,17 @@ export interface Visitor<M> {
 
 type Shown<E> = { [N in keyof E]: { name: N; fields: E[N] } }[keyof E];
 export interface Screen<M> {
-  /** What it shows since the last call that was awaited. It throws while a view fails. */
+  /** The view as of the last awaited call. Reading it throws while a computed view fails. */
   readonly view: ViewOf<M>;
-  /** Why it follows no longer: the gate has closed, or the document was deleted. `view` stays as it was. */
+  /**
+   * The error that ended the subscription, because access was revoked or the document was deleted. `view` keeps its last value.
+   */
   readonly error: Refused | undefined;
   readonly events: readonly Shown<EventsOf<M>>[];
-  /** Shows the others something; null ends that. Of more than 30 values in a second, the last one is shown when time has passed. */
+  /**
+   * Publishes a presence value to the other viewers. null clears it. Above 30 updates per second, the latest value appears once
+   * the clock advances.
+   */
   present(value: PresenceOf<M> | null): Promise<void>;
   close(): Promise<void>;
 }

@@ -1,4 +1,4 @@
-// Tests of a document: a real node runs in a process beside them, `moot testkit`, and the test has its clock.
+// The API for testing documents. It drives a real node in a `moot testkit` subprocess, whose clock the test controls.
 
 import { spawn } from "node:child_process";
 import { existsSync } from "node:fs";
@@ -19,8 +19,8 @@ kit.stderr.on("data", (text) => {
   printed += text;
   process.stderr.write(text);
 });
-kit.on("error", () => end("moot is not installed here: activate its environment, or name the program in the variable MOOT"));
-kit.on("close", () => end(printed.trim() || "moot testkit has ended"));
+kit.on("error", () => end("cannot find the moot executable: activate its virtual environment, or set the variable MOOT to its path"));
+kit.on("close", () => end(printed.trim() || "moot testkit has exited"));
 createInterface({ input: kit.stdout }).on("line", (line) => waiting.shift().resolve(JSON.parse(line)));
 
 function end(reason) {

@@ -1,9 +1,10 @@
-// What fields, arguments and results hold. Each type knows its name in the manifest, and how its values become JSON and back.
+// The types of fields, arguments and results. Each type has a name in the manifest and converts its values to and from JSON.
 //
-// plain: its JSON is the value itself, so nothing has to be converted when it is read.
-// copy, same: only types whose values can change have them. Changes are found by comparing with a copy. Only `same` gets
-// it, as its second argument, so it may have a form that is cheaper to make.
-// parts: calls a function with each object in a value that can change, also with itself. nests: whether there can be others.
+// plain: whether the JSON form is the value itself, so that reading needs no conversion.
+// copy, same: change detection, which only mutable types have. A copy is used only as the second argument of `same`, so it can
+// have a cheaper representation than the value.
+// parts: calls a function with each mutable object in a value, including the value itself.
+// nests: whether a value can contain other mutable objects.
 
 /** A value, for messages. */
 export const shown = (value) => (typeof value === "bigint" ? `${value}n` : (JSON.stringify(value) ?? String(value)));

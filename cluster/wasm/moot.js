@@ -1,12 +1,12 @@
-/* Moot documents in JavaScript: keep this file beside yours. docs/authoring/wasm.md explains the rest.
+/* The library for Moot documents in JavaScript. Keep this file next to your source file. See docs/authoring/wasm.md.
 
-   Each call has a fresh memory, so variables begin anew. Yours exports one function:
+   Each call starts with fresh memory, so variables do not persist between calls. Your file exports one function:
 
        import { document, step } from "./moot.js";
 
        export const handle = document((call) => {
-         const { args, state, who } = call;                   // what the request has, as values
-         if (call.is("message", "bid")) {                     // which handler is meant
+         const { args, state, who } = call;                   // the decoded request
+         if (call.is("message", "bid")) {                     // select the handler
            if (state.closed) return call.refuse("Closed");
            call.add("/bids/" + step(who), { cents: args.cents });
            call.effect({ do: "after", ms: 60000, call: "close" });
@@ -14,7 +14,7 @@
          }
        });
 
-   step() makes a name a part of a path. console.log() writes to the document's log. In what changes the document, the clock is
+   step() escapes a name for use in a path. console.log() writes to the document's log. In handlers that write, the clock returns
    the command's time, and Math.random() is the same on all nodes. There are no timers, no network and no `await`.
 */
 

@@ -58,10 +58,10 @@ for (const [policy, wrong] of [
   [(doc) => doc.tags.size > 1, "have doc.tags.size:"],
   [(doc) => doc.tags.some((tag) => tag), "have doc.tags.some:"],
   [(doc, who) => doc.members.get(who), "have doc.members.get(who):"],
-  [(doc) => Math.abs(doc.count) > 1, "have Math.abs(), which is no policy:"],
-  [(doc, who, row) => row.open, "have row, because only policies of tables get a row"],
-  [(doc) => { return doc.open; }, "an arrow function of one expression"],
-  [function (doc) { return doc.open; }, "an arrow function of one expression"],
+  [(doc) => Math.abs(doc.count) > 1, "have Math.abs(), which is not a policy:"],
+  [(doc, who, row) => row.open, "have row, because only table policies receive a row"],
+  [(doc) => { return doc.open; }, "must be an arrow function"],
+  [function (doc) { return doc.open; }, "must be an arrow function"],
 ]) {
   test(`it is refused: ${policy}`, () => assert.throws(() => spelt(policy), (error) => error.message.includes(wrong)));
 }

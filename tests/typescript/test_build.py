@@ -311,19 +311,19 @@ export const it = document({
 });
 """
 FINDINGS = {
-    "calls": ("(doc) => doc.title.trim() === ''", "", "it.ts:3: a policy compares and looks up fields and constants"),
-    "block": ("(doc) => { return true; }", "", "it.ts:3: a policy is an arrow function of one expression"),
+    "calls": ("(doc) => doc.title.trim() === ''", "", "it.ts:3: a policy can only compare and look up fields and constants"),
+    "block": ("(doc) => { return true; }", "", "it.ts:3: a policy must be an arrow function"),
     "duration": ("(doc) => doc.lasts > 5", "", "cannot have doc.lasts:"),
-    "hidden": ("anyone", "const ring = it.alarm({ run() {} });", "it.ts:8: export this alarm, because its export is its name"),
+    "hidden": ("anyone", "const ring = it.alarm({ run() {} });", "it.ts:8: export this alarm"),
     "record": (
         "anyone",
         'export const e = it.event({ fields: { row: record("Row", {}) } });',
-        "it.ts:8: there is another record Row",
+        "it.ts:8: record Row is declared more than once",
     ),
     "twice": (
         "anyone",
         "export const other = document({ gate: anyone, state: {} });",
-        "exports one document(), and this one 2",
+        "exactly one document(), but this one exports 2",
     ),
     "throws": ("anyone", "export const now = Date.now();", "it.ts:8: there is no clock yet: ask for it in a handler"),
     "syntax": ("anyone", "export const = 5;", "it.ts:8:13:"),

@@ -26,9 +26,9 @@ def test_files_are_read_as_editors_leave_them_or_named(tmp_path: Path) -> None:
     build(made)
     text = (made / "saved.ts").read_text()
     for content, told in {
-        text.encode("cp1252"): r"saved\.ts is not in UTF-8",
-        text.encode("utf-16"): r"saved\.ts is not in UTF-8",
-        b"": r"\Aa document's file exports one document\(\), and this one 0\Z",
+        text.encode("cp1252"): r"saved\.ts is not valid UTF-8",
+        text.encode("utf-16"): r"saved\.ts is not valid UTF-8",
+        b"": r"\Aa document's file must export exactly one document\(\), but this one exports 0\Z",
     }.items():
         (made / "saved.ts").write_bytes(content)
         with pytest.raises(InvalidBundle, match=told):
@@ -36,7 +36,7 @@ def test_files_are_read_as_editors_leave_them_or_named(tmp_path: Path) -> None:
     (made / "saved.ts").write_text(text)
     shutil.rmtree(made / "build")
     (made / "build").touch()
-    with pytest.raises(InvalidBundle, match=r"\Athe build must .* write to build/ there: E[^\n]*\Z"):
+    with pytest.raises(InvalidBundle, match=r"\Athe build must .* write to its build/ directory: E[^\n]*\Z"):
         build(made)
 
 

@@ -30,7 +30,7 @@ document({ gate: (doc, who) => doc.tags.has(who), state: lists });
 // @ts-expect-error: it holds principals
 document({ gate: (doc) => doc.seen.has("ann"), state: lists });
 document({ gate: (doc, who) => doc.tags.length > doc.seen.size || doc.bids.get(who)?.cents === 5 || doc.roles[who] === doc.tags[0], state: lists });
-// @ts-expect-error: policies go through nothing
+// @ts-expect-error: policies cannot iterate
 document({ gate: (doc) => doc.tags.some(Boolean), state: lists });
 // @ts-expect-error: a default has the type of its field
 int.default("5");
