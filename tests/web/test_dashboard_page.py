@@ -78,7 +78,7 @@ async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stop
             await tab.run("location.hash = '#/spaces'")
             await tab.until("document.querySelector('.failure a')")
             assert unquote(await tab.run("document.querySelector('.failure a').hash")) == "#/documents/shop/50%25 off"
-            assert (await text(tab, ".failure summary")).endswith("and 1 time before"), "the same failure is shown once"
+            assert (await text(tab, ".failure summary")).endswith("and 1 earlier occurrence"), "the same failure is shown once"
 
 
 async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -94,7 +94,7 @@ async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path:
         well(nodes)
         async with dashboard(lambda: places_of(nodes)) as page, browsing(page.url, tmp_path, ready="document.body") as tab:
             await tab.until("document.querySelector('#pulse').textContent === 'slow'")
-            assert await text(tab, "#late") == "Some node takes long to answer."
+            assert await text(tab, "#late") == "A node is responding slowly."
             answering.set()
             await tab.until("document.querySelector('#late').hidden && document.querySelector('#nodes table')")
             assert "too old" in await text(tab, "#busy")

@@ -101,7 +101,7 @@ async def test_the_page_shows_each_document_type_of_a_file_with_its_errors_event
     ):
         assert await tab.until("space.selectedOptions[0]?.text") == "Table"
         await tab.press(0, "Create the document")
-        for viewer, outcome in ((0, "answered 1"), (1, "answered 2"), (0, "Full")):
+        for viewer, outcome in ((0, "returned 1"), (1, "returned 2"), (0, "Full")):
             await tab.press(viewer, "sit")
             await tab.until(f"viewer({viewer}).querySelector('.outcome').innerText.includes('{outcome}')")
         await tab.until("viewer(0).querySelector('.events').innerText.includes('ben@acme')")

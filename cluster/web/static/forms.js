@@ -21,7 +21,7 @@ function field(name, given, required) {
   if (schema.format === "blob") return file(name, required, blank, false);
   if (schema.type === "array" && schema.items?.format === "blob") return file(name, required, blank, true);
   if (schema.enum) return choice(name, schema.enum, required, blank, given.default);
-  if (isInteger(schema)) return text(name, given, required, blank, { inputMode: "numeric", pattern: "-?[0-9]+", title: "a whole number" }, integer);
+  if (isInteger(schema)) return text(name, given, required, blank, { inputMode: "numeric", pattern: "-?[0-9]+", title: "an integer" }, integer);
   if (schema.type === "number") return text(name, given, required, blank, { type: "number", step: "any" }, Number);
   if (schema.type === "boolean") return required && !inner ? checkbox(name) : choice(name, [true, false], required, blank, given.default);
   if (schema.type === "string") return text(name, given, required, blank, hints(schema), String);
@@ -103,7 +103,7 @@ function record(name, schema, required) {
 
 function json(name, schema, required, blank) {
   const lines = schema.type === "array" && definition(schema.items ?? {}).type === "string";
-  const area = make("textarea", { name, placeholder: lines ? "one a line" : schema.type === "array" ? "JSON: [ ]" : "JSON: { }", spellcheck: false });
+  const area = make("textarea", { name, placeholder: lines ? "one per line" : schema.type === "array" ? "JSON: [ ]" : "JSON: { }", spellcheck: false });
   const value = () => {
     if (area.value.trim() === "") return required && blank === undefined ? (schema.type === "array" ? [] : {}) : blank;
     if (lines && !area.value.trim().startsWith("[")) return area.value.split("\n").map((line) => line.trim()).filter(Boolean);

@@ -64,8 +64,8 @@ function showCode() {
   byId("findings").hidden = findings === "";
   byId("findings-text").textContent = findings;
   byId("findings-note").textContent = needsFreshStart
-    ? "Documents cannot get this code as it is. Write what it asks for, or start over without them."
-    : name ? "The page goes on with the code before. Save again when it is corrected." : "Save the file again when it is corrected.";
+    ? "Existing documents cannot be upgraded to this code. Make the changes listed below, or start over to delete them."
+    : name ? "The previous code is still running. Fix the problems and save again." : "Fix the problems and save the file again.";
 }
 
 function remember() {
@@ -104,7 +104,7 @@ async function begin() {
     open();
   });
   byId("restart").addEventListener("click", async () => {
-    if (!confirm("Forget all documents and begin again with the newest code?")) return;
+    if (!confirm("Delete all documents and restart with the latest code?")) return;
     page.step = null;
     page.news?.close();
     page.position = undefined;

@@ -37,7 +37,7 @@ export async function ask(path, body) {
   try {
     answer = await fetch(path, options).then((response) => response.json());
   } catch {
-    throw problem("UNREACHABLE", "moot dev does not answer: does it still run?");
+    throw problem("UNREACHABLE", "moot dev is not responding: check that it is still running");
   }
   if (answer.error) throw problem(answer.error.reason, answer.error.message);
   return answer;

@@ -167,7 +167,7 @@ export class Viewer {
     page.shown = this;
     if (!view) {
       const absent = ended?.reason === "UNKNOWN_DOCUMENT" || ended?.reason === "DOCUMENT_DELETED";
-      this.view.replaceChildren(make("p", { className: "quiet" }, absent ? `There is no document ${page.key} yet: create it below.` : ended ? `${ended.reason}: ${ended.message}` : "…"));
+      this.view.replaceChildren(make("p", { className: "quiet" }, absent ? `The document ${page.key} does not exist yet: create it below.` : ended ? `${ended.reason}: ${ended.message}` : "…"));
       this.before = {};
       return;
     }
@@ -203,7 +203,7 @@ export class Viewer {
   tell(title, answer) {
     this.outcome.hidden = false;
     this.outcome.className = "outcome";
-    this.outcome.replaceChildren(make("strong", {}, title), answer === undefined || answer === null ? " done" : ` answered ${JSON.stringify(answer)}`);
+    this.outcome.replaceChildren(make("strong", {}, title), answer === undefined || answer === null ? " done" : ` returned ${JSON.stringify(answer)}`);
   }
 
   complain(title, error) {

@@ -38,7 +38,7 @@ export function form(action, does, fixed, inputs) {
   element.addEventListener("submit", async (event) => {
     event.preventDefault();
     button.disabled = true;
-    told.replaceChildren("It runs …");
+    told.replaceChildren("Running …");
     try {
       const { told: answer } = await order("do", action, fields());
       told.replaceChildren(make("strong", {}, "Done. "), make("code", {}, JSON.stringify(answer.answer ?? answer)));
@@ -53,7 +53,7 @@ export function form(action, does, fixed, inputs) {
 
 // Only in a plain cluster may somebody say who acts: elsewhere the token does.
 export const sender = ["as", "as", { className: "named", placeholder: "you", size: 16, required: false }];
-export const reason = ["reason", "because", { placeholder: "it is kept in the history", size: 34 }];
+export const reason = ["reason", "reason", { placeholder: "recorded in the history", size: 34 }];
 
 // Something that opens when it is needed, because each form asks for its command.
 export function opening(title, build) {

@@ -9,18 +9,18 @@ const busy = ["busy", (row) => percent(row.busy), number];
 const count = (title, field) => [title, (row) => row[field].toLocaleString("en"), number];
 const since = (title, field) => [title, (row) => (row[field] ? duration(row[field]) : "–"), number];
 const TABLES = {
-  documents: [["document", (row) => make("a", { href: addressOf(row.name) }, row.name)], ["for", (row) => `${row.reads ? "reads" : "messages"} of ${row.principal ?? "several"}`], busy],
-  handlers: [name("handler"), ["each", (row) => duration(row.each_ms), number], busy],
+  documents: [["document", (row) => make("a", { href: addressOf(row.name) }, row.name)], ["source", (row) => `${row.reads ? "reads" : "messages"} from ${row.principal ?? "several users"}`], busy],
+  handlers: [name("handler"), ["per call", (row) => duration(row.each_ms), number], busy],
   principals: [name("user"), busy],
   spaces: [name("space"), busy],
   shards: [name("shard"), busy],
   clients: [name("client"), count("streams", "streams"), count("watches", "watches")],
-  workers: [["workers", (row) => `${row.principal} in ${row.space}`], count("in work", "in_work"), since("oldest", "oldest_ms"), count("documents wait", "documents_waiting"), since("behind for", "behind_ms")],
+  workers: [["workers", (row) => `${row.principal} in ${row.space}`], count("in progress", "in_work"), since("oldest", "oldest_ms"), count("documents waiting", "documents_waiting"), since("behind for", "behind_ms")],
 };
 
 function nothing(found) {
-  if (found.nodes.length === 0) return "No node tells what it works on: their release is too old for that.";
-  return found.named ? "No document was used lately." : "Only operators are told for whom the nodes work.";
+  if (found.nodes.length === 0) return "No load data is available: the nodes' release is too old.";
+  return found.named ? "No document has been used recently." : "Only operators can see the load by document and user.";
 }
 
 export function showBusy(found) {

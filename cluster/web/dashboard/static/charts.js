@@ -25,7 +25,7 @@ export class Chart {
     this.legend = make("dl", { className: "legend" });
     this.drawing = svg("svg", { role: "img", "aria-label": `${title} over the last five minutes; the numbers are in the table below` });
     this.numbers = make("div", { className: "scroll", tabIndex: 0, role: "region", "aria-label": `Numbers: ${title}` });
-    this.details = make("details", { ontoggle: () => this.showNumbers() }, make("summary", {}, "Numbers", make("span", { className: "hidden" }, ` of ${title}`)), this.numbers);
+    this.details = make("details", { ontoggle: () => this.showNumbers() }, make("summary", {}, "Data", make("span", { className: "hidden" }, ` for ${title}`)), this.numbers);
     this.element = make("figure", { className: "sheet chart" }, make("figcaption", {}, make("h2", {}, title), make("p", { className: "quiet" }, told)), this.legend, this.drawing, this.details);
     this.drawing.addEventListener("pointermove", (event) => this.point(event.offsetX / this.drawing.clientWidth));
     this.drawing.addEventListener("pointerleave", () => this.point(null));

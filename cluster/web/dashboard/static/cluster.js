@@ -13,13 +13,13 @@ const CLOCK_BLUR_MS = 100;
 const samples = [];
 const charts = [
   new Chart("Calls per second", [
-    { name: "answered", of: (sample) => sample.calls, form: rate },
-    { name: "refused", of: (sample) => sample.refused, form: rate },
-  ], 10, "refused: no leader, no majority or no room when they came"),
-  new Chart("Time to answer", [
-    { name: "half within", of: (sample) => sample.p50_ms, form: duration },
-    { name: "99% within", of: (sample) => sample.p99_ms, form: duration },
-  ], 10, "from the arrival of a call at a node to its answer"),
+    { name: "served", of: (sample) => sample.calls, form: rate },
+    { name: "rejected", of: (sample) => sample.refused, form: rate },
+  ], 10, "rejected: no leader, no quorum or no capacity"),
+  new Chart("Latency", [
+    { name: "p50", of: (sample) => sample.p50_ms, form: duration },
+    { name: "p99", of: (sample) => sample.p99_ms, form: duration },
+  ], 10, "from a call's arrival at a node to its response"),
 ];
 let status = null;
 let shardsShown = SHARDS_FIRST;
@@ -27,14 +27,14 @@ let shardsShown = SHARDS_FIRST;
 const TITLES = {
   healthy: "The cluster is healthy",
   unknown: "Not every shard has reported yet",
-  degraded: "All shards serve, but there are problems",
-  unreachable: "No node answers",
-  refused: "You may not see how the cluster is",
+  degraded: "All shards are available, but there are problems",
+  unreachable: "No node is reachable",
+  refused: "You do not have permission to view the cluster status",
 };
 
 function tolerance() {
   const count = status.failures_tolerated;
-  return status.shards_without_quorum.length ? "a majority is lost" : count ? `survives ${plural(count, "more failure")}` : "survives no more failures";
+  return status.shards_without_quorum.length ? "quorum lost" : count ? `survives ${plural(count, "more failure")}` : "survives no more failures";
 }
 
 export function showStatus(now) {
@@ -45,7 +45,7 @@ export function showStatus(now) {
   const idle = new Set([...(status.shards_without_quorum ?? []), ...(status.shards_leaderless ?? [])]).size;
   const all = idle === status.shards_total;
   const verdict = status.state === "healthy" && problems ? "degraded" : status.state; // warnings are problems, too
-  const title = !idle ? TITLES[verdict] : all ? "No shard serves" : `${plural(idle, "shard does", "shards do")} not serve`;
+  const title = !idle ? TITLES[verdict] : all ? "No shard is available" : `${plural(idle, "shard is", "shards are")} unavailable`;
   const kind = idle || !status.reachable ? "bad" : verdict === "healthy" ? "good" : "warn";
   document.title = `${problems ? `(${problems}) ` : ""}moot: ${status.state}`;
   byId("verdict").className = `verdict is-${kind}`;
@@ -89,7 +89,7 @@ const drained = (node) => node.standing === "draining";
 
 function offerDrain(node) {
   const { node_id } = node;
-  const does = drained(node) ? `Let ${node_id} lead again` : `Move all leaderships away from ${node_id}`;
+  const does = drained(node) ? `Allow ${node_id} to lead again` : `Transfer all leaderships away from ${node_id}`;
   const close = make("button", { type: "button", className: "end", onclick: () => byId("node-change").replaceChildren() }, "Close");
   byId("node-change").replaceChildren(make("div", { className: "bar" }, make("h3", {}, node_id), close), form(drained(node) ? "undrain" : "drain", does, () => ({ node: node_id }), []));
 }
@@ -107,7 +107,7 @@ function showNodes() {
     ["node", (node) => node.node_id],
     ["state", (node) => state(condition(node))],
     ["calls/s", (node) => rate(rates[node.node_id]?.calls), number],
-    ["99% within", (node) => (rates[node.node_id] ? duration(rates[node.node_id].p99_ms) ?? "–" : null), number],
+    ["p99", (node) => (rates[node.node_id] ? duration(rates[node.node_id].p99_ms) ?? "–" : null), number],
     ["busy", lately("busy", percent), number],
     ["disk sync", lately("sync_ms", duration), number],
     ["packets resent", lately("resent", percent), number],
@@ -116,9 +116,9 @@ function showNodes() {
     ["disk free", (node) => size(node.disk_free_bytes), number],
     ["memory", (node) => size(node.memory_bytes), number],
     ["clock", (node) => clock(node.clock_ahead_ms), number],
-    ["up", (node) => duration(node.uptime_ms), number],
+    ["uptime", (node) => duration(node.uptime_ms), number],
     ["gateway", (node) => node.gateway_address],
-    ["", (node) => make("button", { type: "button", className: "changes link", onclick: () => offerDrain(node) }, drained(node) ? "end its drain" : "drain")],
+    ["", (node) => make("button", { type: "button", className: "changes link", onclick: () => offerDrain(node) }, drained(node) ? "undrain" : "drain")],
   ];
   if (zones) columns.splice(1, 0, ["zone", (node) => node.labels.zone ?? ""]);
   if (releases.size > 1) columns.push(["release", (node) => node.version]);
@@ -127,12 +127,12 @@ function showNodes() {
   const shape = [status.nodes, rates, work, silent];
   put(byId("nodes"), shape, () => [
     table("Nodes", columns, status.nodes),
-    ...[...new Set(silent.map(([, why]) => why))].map((why) => make("p", { className: "quiet" }, `no rates of ${silent.filter(([, each]) => each === why).map(([node]) => node).join(", ")}: ${why}`)),
+    ...[...new Set(silent.map(([, why]) => why))].map((why) => make("p", { className: "quiet" }, `no metrics from ${silent.filter(([, each]) => each === why).map(([node]) => node).join(", ")}: ${why}`)),
   ]);
-  put(byId("domains"), status.failure_domains, () => (status.failure_domains.length === 0 ? [] : table("What the loss of a place means", [
-    ["if it fails", (row) => `${row.label} ${row.name}`],
+  put(byId("domains"), status.failure_domains, () => (status.failure_domains.length === 0 ? [] : table("Failure domains", [
+    ["failure domain", (row) => `${row.label} ${row.name}`],
     ["nodes", (row) => row.nodes.join(" ")],
-    ["then", (row) => (row.may_be_lost ? state("every shard goes on") : make("span", {}, state("warning"), ` ${plural(row.shards_stopped.length, "shard")} would stop: ${row.why}`))],
+    ["impact of its loss", (row) => (row.may_be_lost ? state("all shards stay available") : make("span", {}, state("warning"), ` ${plural(row.shards_stopped.length, "shard")} would become unavailable: ${row.why}`))],
   ], status.failure_domains)));
 }
 
@@ -154,7 +154,7 @@ function showShards(place, found) {
     make("button", { type: "button", className: "chip", "aria-label": `Show shards: ${each.condition}`, onclick: () => search(each.condition) }, state(each.condition), ` ${each.count.toLocaleString("en")}`)));
   const rows = found.shards.slice(0, shardsShown);
   put(place, [rows, found.found], () => [
-    rows.length === 0 ? make("p", { className: "quiet" }, "No shard fits.") : table("Shards", [
+    rows.length === 0 ? make("p", { className: "quiet" }, "No shard matches.") : table("Shards", [
       ["shard", (row) => String(row.shard)],
       ["condition", (row) => state(row.condition)],
       ["leader", (row) => row.leader ?? make("span", { className: "bad" }, "none")],
@@ -169,7 +169,7 @@ function showShards(place, found) {
 function more(found) {
   const hidden = found.shards.length - shardsShown;
   if (hidden > 0) return make("button", { type: "button", className: "more", onclick: () => { shardsShown = found.shards.length; refreshShards(); } }, `Show ${hidden} more`);
-  return make("p", { className: "quiet" }, found.found > found.shards.length ? `and ${plural(found.found - found.shards.length, "more shard")}: find one by its number or node` : "");
+  return make("p", { className: "quiet" }, found.found > found.shards.length ? `and ${plural(found.found - found.shards.length, "more shard")}: search by ID or node` : "");
 }
 
 function search(text) {

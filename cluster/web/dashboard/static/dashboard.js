@@ -9,7 +9,7 @@ const RETRY_MS = 1_000;
 const SILENT_MS = 8_000;
 const LATE_ROUNDS = 4; // each round should bring rates and a status
 const SPACES_EVERY_MS = 10_000;
-const ENDED = { reason: "UNREACHABLE", message: "The dashboard has ended: what you see is old.", next: [{ text: "start it again: " }, { command: "moot dashboard" }] };
+const ENDED = { reason: "UNREACHABLE", message: "The dashboard process has exited, so this data is stale.", next: [{ text: "restart it: " }, { command: "moot dashboard" }] };
 const VIEWS = ["cluster", "documents", "spaces"];
 let view = "cluster";
 let toldAt = null; // when the last status came
@@ -34,7 +34,7 @@ function connected(error) {
   if (place.textContent !== text) place.textContent = text;
   place.className = `pulse is-${error ? "bad" : late ? "warn" : "good"}`;
   byId("late").hidden = !late;
-  if (late) put(byId("late"), toldAt, () => `Some node takes long to answer.${toldAt === null ? "" : ` What you see is of ${time(toldAt)}.`}`);
+  if (late) put(byId("late"), toldAt, () => `A node is responding slowly.${toldAt === null ? "" : ` The data shown is from ${time(toldAt)}.`}`);
   byId("lost").hidden = !error;
   if (error) put(byId("lost"), error, () => complaint(error));
   document.body.toggleAttribute("data-stale", Boolean(error) || late);

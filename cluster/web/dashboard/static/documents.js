@@ -40,13 +40,13 @@ async function find() {
 
 async function beginning(space, prefix) {
   const { documents, more } = await ask("documents", { space, prefix });
-  const none = prefix ? `No document in ${space} begins so.` : `${space} has no documents yet.`;
-  return { found: documents.map((name) => ({ document: name })), told: more ? "and more: type the beginning of a key" : documents.length ? "" : none };
+  const none = prefix ? `No key in ${space} has this prefix.` : `${space} has no documents yet.`;
+  return { found: documents.map((name) => ({ document: name })), told: more ? "There are more documents: enter a key prefix." : documents.length ? "" : none };
 }
 
 async function holding(space, prefix, text) {
   const { found, read, more } = await ask("search", { space, prefix, text });
-  return { found, told: `Found in ${found.length} of ${plural(read, "document")}.${more ? " There are more: type the beginning of their keys." : ""}` };
+  return { found, told: `Found in ${found.length} of ${plural(read, "document")}.${more ? " To search the others, enter a key prefix." : ""}` };
 }
 
 function markShown() {
@@ -97,8 +97,8 @@ export async function showDocuments(name) {
 function closeDocument() {
   shown.name = "";
   parts = null;
-  byId("document").replaceChildren(make("div", { className: "empty" }, make("h2", {}, "No document is chosen"), make("p", { className: "quiet" },
-    "Choose one from the list. You see it as it is now, as each of its users sees it, and as it was at any earlier time.")));
+  byId("document").replaceChildren(make("div", { className: "empty" }, make("h2", {}, "No document selected"), make("p", { className: "quiet" },
+    "Select a document to inspect its current state, any user's view of it, or any earlier state.")));
 }
 
 async function openDocument(name) {
@@ -131,7 +131,7 @@ function build(place) {
   const button = (text, label, move) => make("button", { type: "button", "aria-label": label, onclick: () => goTo(move()) }, text);
   parts = {
     facts: make("p", { className: "quiet facts" }),
-    who: make("input", { type: "text", value: shown.who, placeholder: "everything, private fields too", autocomplete: "off", spellcheck: false, size: 30 }),
+    who: make("input", { type: "text", value: shown.who, placeholder: "full state, with private fields", autocomplete: "off", spellcheck: false, size: 30 }),
     slider: make("input", { type: "range", min: 1, value: about.last, "aria-label": "Time: position in the history" }),
     at: make("output", {}),
     back: button("‹", "One step back", () => shown.step - 1),
@@ -140,14 +140,14 @@ function build(place) {
     value: make("div", { className: "value" }),
     why: make("section", { className: "why", "aria-label": "Why", hidden: true }),
     log: make("div", { className: "scroll log" }),
-    undo: opening("Put it back to this moment", () => [form("back", "Put it back", () => ({ document: shown.name, position: positionShown() }), [reason])]),
+    undo: opening("Revert to this position", () => [form("back", "Revert", () => ({ document: shown.name, position: positionShown() }), [reason])]),
   };
   parts.undo.classList.add("undo");
   parts.who.setAttribute("list", "senders");
   parts.who.addEventListener("change", () => { shown.who = parts.who.value.trim(); goTo(shown.step); });
   parts.slider.addEventListener("input", () => goTo(Number(parts.slider.value)));
   const travel = about.why_not
-    ? [make("p", { className: "notice" }, `Only the present can be shown, as you see it: ${about.why_not}.`)]
+    ? [make("p", { className: "notice" }, `Only your current view is available: ${about.why_not}.`)]
     : [
         make("div", { className: "travel" }, parts.back, parts.slider, parts.forth, parts.now),
         parts.at,
@@ -162,15 +162,15 @@ const positionShown = () => shown.commands.find((each) => each.step === shown.st
 
 function changes() {
   const target = () => ({ document: shown.name });
-  return opening("Send a message, or answer a question", () => [
+  return opening("Send a message or answer an ask", () => [
     form("send", "Send", target, [["channel", "message", { size: 16 }], sender, ["value", "parameters, as JSON", { code: true, placeholder: '{"text": "hello"}', required: false }]]),
-    form("answer", "Answer", target, [sender, ["value", "answer to the oldest question, as JSON", { code: true, placeholder: '"yes"' }]]),
+    form("answer", "Answer", target, [sender, ["value", "answer to the oldest ask, as JSON", { code: true, placeholder: '"yes"' }]]),
   ]);
 }
 
 function showFacts() {
   const { about } = shown;
-  const facts = [about.deleted ? "deleted" : null, about.frozen ? "frozen: it takes no commands" : null, `shard ${about.shard}`, size(about.state_bytes), plural(about.last, "command"), `code ${about.code_hash.slice(0, 8)}`];
+  const facts = [about.deleted ? "deleted" : null, about.frozen ? "frozen: rejects commands" : null, `shard ${about.shard}`, size(about.state_bytes), plural(about.last, "command"), `code ${about.code_hash.slice(0, 8)}`];
   parts.facts.textContent = facts.filter(Boolean).join("  ·  ");
   const senders = [...new Set(shown.commands.map((each) => each.sender))].slice(-50);
   const list = byId("senders");
@@ -216,7 +216,7 @@ function showPlace() {
   put(parts.at, [step, about.last, told], () => [make("strong", {}, shown.newest ? "now" : `${step} of ${about.last}`), make("span", { className: "quiet" }, told)]);
   const first = Math.max(0, commands.findIndex((each) => each.step === step) - ROWS_AROUND);
   const rows = commands.slice(first, first + 2 * ROWS_AROUND).toReversed();
-  put(parts.log, [rows, step], () => make("table", { className: "plain", "aria-label": "Commands, the newest first" },
+  put(parts.log, [rows, step], () => make("table", { className: "plain", "aria-label": "Commands, newest first" },
     make("thead", {}, make("tr", {}, ["at", "when", "who", "what", "ended"].map((name) => make("th", { scope: "col" }, name)))),
     make("tbody", {}, rows.map((each) => make("tr", { "aria-current": each.step === step ? "true" : null },
       make("th", { scope: "row" }, make("button", { type: "button", className: "link", "aria-label": `Show the document at ${each.position}`, onclick: () => goTo(each.step) }, each.position)),
@@ -230,7 +230,7 @@ function showPlace() {
 function showValue(past) {
   const { value, changed } = past;
   put(parts.value, past, () => {
-    if (value === null) return make("p", { className: "quiet" }, "The document does not exist here: it was deleted.");
+    if (value === null) return make("p", { className: "quiet" }, "The document was deleted at this position.");
     const gone = changed.filter((path) => at(value, path) === undefined);
     return [tree(value, "", changed, 0), gone.length ? make("p", { className: "quiet" }, `removed: ${gone.join(", ")}`) : null].filter(Boolean);
   });
@@ -274,7 +274,7 @@ function records(entries, columns, path, changed) {
 
 function leaf(value, path) {
   const text = typeof value === "string" && value !== "" ? value : JSON.stringify(value);
-  return make("button", { type: "button", className: "leaf", title: "Why is it so?", "aria-label": `Why is ${path} ${text}?`, onclick: () => explain(path) }, text);
+  return make("button", { type: "button", className: "leaf", title: "Show the commands that set this value", "aria-label": `Why is ${path} ${text}?`, onclick: () => explain(path) }, text);
 }
 
 function member(name, value, path, changed, depth) {
@@ -290,8 +290,8 @@ async function explain(path) {
   const { name } = shown;
   parts.why.hidden = false;
   const close = make("button", { type: "button", className: "end", onclick: () => { parts.why.hidden = true; } }, "Close");
-  const head = make("div", { className: "bar" }, make("h3", {}, "Why is ", make("code", {}, path), " so?"), close);
-  parts.why.replaceChildren(head, make("p", { className: "quiet" }, "Running the history …"));
+  const head = make("div", { className: "bar" }, make("h3", {}, "Commands that set ", make("code", {}, path)), close);
+  parts.why.replaceChildren(head, make("p", { className: "quiet" }, "Replaying the history …"));
   parts.why.scrollIntoView({ block: "nearest" });
   try {
     const { causes } = await ask("why", { name, path });
@@ -299,8 +299,8 @@ async function explain(path) {
     const rows = causes.map((cause) => make("li", {},
       make("button", { type: "button", className: "link", "aria-label": `Show the document at ${cause.position}`, onclick: () => goTo(cause.step) }, cause.position),
       make("div", {}, make("p", {}, make("strong", {}, cause.sender), ` ${cause.what}`), make("p", { className: "change" }, make("code", {}, cause.before ?? "nothing"), " → ", make("code", {}, cause.after ?? "nothing")), make("p", { className: "quiet" }, moment(cause.time_ms)))));
-    const repair = opening("Change it by hand", () => [form("repair", "Change it", () => ({ document: name, path }), [["value", "new value, as JSON", { code: true }], reason])]);
-    parts.why.replaceChildren(head, rows.length ? make("ol", {}, rows) : make("p", { className: "quiet" }, "No command has set it: it has its first value, or it is computed for each viewer."), repair);
+    const repair = opening("Edit this value", () => [form("repair", "Apply", () => ({ document: name, path }), [["value", "new value, as JSON", { code: true }], reason])]);
+    parts.why.replaceChildren(head, rows.length ? make("ol", {}, rows) : make("p", { className: "quiet" }, "No command has set this value: it is the initial value, or it is computed for each viewer."), repair);
   } catch (error) {
     parts.why.replaceChildren(head, complaint(error));
   }

@@ -42,7 +42,7 @@ export async function open(name, parameters = {}, signal = undefined, sent = { h
   try {
     response = await fetch(`/api/${name}?${new URLSearchParams(parameters)}`, { ...sent, signal });
   } catch {
-    throw { message: "the dashboard does not answer", next: [] };
+    throw { message: "the dashboard is not responding", next: [] };
   }
   if (!response.ok) throw (await response.json()).error;
   return response;
@@ -74,7 +74,7 @@ export function table(label, columns, rows, attributes = () => ({})) {
   return make("table", { "aria-label": label }, make("thead", {}, make("tr", {}, head)), make("tbody", {}, body));
 }
 
-export const unknown = () => make("span", { className: "quiet", title: "not known" }, "?");
+export const unknown = () => make("span", { className: "quiet", title: "unknown" }, "?");
 
 // Keeps what has not changed, so that focus and selection survive.
 export function put(place, shape, build) {

@@ -19,7 +19,7 @@ export async function showSpaces() {
 
 function showSpace(space) {
   const count = space.errors?.length ?? 0;
-  const told = space.errors === null ? make("span", { className: "quiet" }, "failures are not known here") : count ? make("span", {}, state("error"), ` ${plural(count, "recent failure")}`) : state("no failures");
+  const told = space.errors === null ? make("span", { className: "quiet" }, "failure data is unavailable") : count ? make("span", {}, state("error"), ` ${plural(count, "recent failure")}`) : state("no failures");
   const head = [
     make("h3", {}, make("a", { href: addressOf(space.space) }, space.space)),
     make("span", { className: "quiet" }, `version ${space.version}, by ${space.deployed_by}, ${moment(space.deployed_at_ms)}`),
@@ -42,7 +42,7 @@ function alike(errors) {
 
 function showError([error, ...earlier]) {
   const what = `${error.channel.replace(/^-/, "") || "create"} by ${error.sender}`;
-  const again = earlier.length ? `, and ${plural(earlier.length, "time")} before` : "";
+  const again = earlier.length ? `, and ${plural(earlier.length, "earlier occurrence")}` : "";
   return make("details", { className: "failure" },
     make("summary", {}, make("strong", {}, lastLine(error)), make("span", { className: "quiet" }, ` ${what}, ${moment(error.time_ms)}${again}`)),
     make("p", {}, make("a", { href: addressOf(error.document) }, error.document), ` at ${error.position}, error id ${error.error_id}`),
