@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
-# One node. Build from the root of the checkout: docker build -f deploy/Dockerfile -t moot .
+# The image for one node. Build it from the root of the checkout: docker build -f deploy/Dockerfile -t moot .
 
-# The digest makes each build begin with the same image. For a newer one: docker buildx imagetools inspect python:3.13-slim
+# The digest pins the base image. To find a newer one: docker buildx imagetools inspect python:3.13-slim
 ARG PYTHON=python:3.13-slim@sha256:e48f59cdba69a3cbd9ed2cf0f348d90d45a8d350d98134cf1070bc106ee9ed90
 
 FROM ${PYTHON} AS build
@@ -24,11 +24,11 @@ RUN pip install --no-cache-dir --no-index --find-links=/wheels "moot[archive,tra
 COPY deploy/moot.toml /etc/moot/moot.toml
 USER moot
 VOLUME /var/lib/moot/data
-# Clients and peers (TCP), and gossip (UDP and TCP). Clients of a plain cluster are served on loopback inside the container only.
+# Ports for clients, peers (TCP) and gossip (UDP and TCP). A plain cluster accepts clients only on the container's loopback.
 EXPOSE 7400/tcp 7401/tcp 7402/udp 7402/tcp
-# A node stops by draining: it hands its leaderships over before it exits.
+# On SIGTERM, a node drains: it transfers its leaderships before it exits.
 STOPSIGNAL SIGTERM
-# It asks this node, not the cluster.
+# Checks the health of this node, not of the cluster.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=20s --retries=3 CMD ["python", "-m", "moot.health"]
 ENTRYPOINT ["moot"]
 CMD ["node", "start", "--config", "/etc/moot/moot.toml"]

@@ -1,13 +1,13 @@
-# Three nodes of a secure cluster on one machine, for trying things out. README.md beside this file has the commands.
+# A secure three-node cluster on one machine, for evaluation. See README.md in this directory for the commands.
 
 x-node: &node
   image: moot
   restart: unless-stopped
-  # The kernel ends a node that is stuck with a signal, which process 1 of a container would ignore.
+  # A hung node is terminated by a signal, which it would ignore if it ran as PID 1.
   init: true
-  # Longer than a drain: leaderships are handed over before the process ends.
+  # Long enough for the node to transfer its leaderships before it exits.
   stop_grace_period: 30s
-  # One node may use one core; a runaway document type must not take the machine with it.
+  # A node uses at most one core. Limit its memory too, so that runaway document code cannot exhaust the machine.
   mem_limit: 1g
   read_only: true
   tmpfs: [/tmp]

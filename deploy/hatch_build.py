@@ -1,12 +1,12 @@
-"""Builds the wheels. Installed, the package is `moot`, because another one on PyPI is called `cluster`.
+"""The Hatch build hook for the wheels. The installed package is named `moot`, because `cluster` is taken on PyPI.
 
-The modules of `cluster/` become those of `moot`, and `chaos/` becomes `moot.harness`. Only names in imports change, and texts
-that are exactly the name of a module. So every line has the same number as in the repository. `checkout/moot.py`
-becomes `cluster.py`, the other name of the package (`cluster.other_name`): programs that import `cluster` work as before.
+The hook maps `cluster/` to `moot` and `chaos/` to `moot.harness`. It rewrites only imports and string literals that are exactly
+a module name, so line numbers match the repository. `checkout/moot.py` becomes `cluster.py`, an alias of the package
+(`cluster.other_name`) that keeps `import cluster` working.
 
-The wheel `moot-client` has only what its pyproject.toml names under `only`, and the modules that are imported there.
+The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports.
 
-A checkout that is installed as it stands (`pip install -e .`) is left as it is.
+Editable installs (`pip install -e .`) are not rewritten.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ LEFT_OUT: Final = ("__pycache__", "node_modules")
 
 
 class Wheel(BuildHookInterface[Any]):
-    """See the module."""
+    """A build hook that generates the renamed package in a temporary directory and adds it to the wheel."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Called before the files are collected."""
+        """Generate the package before Hatch collects the files."""
         if version == "editable":
             return
         self._made = Path(tempfile.mkdtemp())
@@ -38,13 +38,13 @@ class Wheel(BuildHookInterface[Any]):
             build_data["force_include"][str(path)] = path.name
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
-        """Called when the wheel is complete."""
+        """Remove the temporary directory once the wheel is built."""
         if version != "editable":
             shutil.rmtree(self._made)
 
 
 def write_package(target: Path, only: Collection[str]) -> None:
-    """Write what the wheel has. only: the modules that are in it, with what they import; all if there are none."""
+    """Write the wheel's contents. If `only` is not empty, include only those modules and their imports."""
     modules = frozenset(modules_of(ROOT))
     kept = {*map(file_of, needed(only, modules))} if only else None
     for folder, name in FOLDERS.items():
@@ -62,7 +62,7 @@ def write_package(target: Path, only: Collection[str]) -> None:
 
 
 def modules_of(root: Path) -> Iterator[str]:
-    """The names of all modules and packages."""
+    """Yield the names of all modules and packages."""
     for folder in FOLDERS:
         for path in (root / folder).rglob("*.py"):
             parts = path.relative_to(root).with_suffix("").parts
@@ -70,13 +70,16 @@ def modules_of(root: Path) -> Iterator[str]:
 
 
 def file_of(module: str) -> Path:
-    """The file of a module or package."""
+    """Return the source file of a module or package."""
     place = ROOT.joinpath(*module.split("."))
     return place / "__init__.py" if place.is_dir() else place.with_suffix(".py")
 
 
 def needed(roots: Iterable[str], modules: frozenset[str]) -> set[str]:
-    """These modules, and those that they import, also later. The package itself does not count: authors import from it."""
+    """Return the given modules and their transitive imports, including function-level imports.
+
+    The top-level package's own imports are skipped, because they only re-export the API for document authors.
+    """
     found: set[str] = set()
     waiting = [*roots]
     while waiting:
@@ -90,7 +93,7 @@ def needed(roots: Iterable[str], modules: frozenset[str]) -> set[str]:
 
 
 def _imports(node: ast.AST) -> Iterator[str]:
-    """What may be imported when this runs."""
+    """Yield the names that the code may import at run time."""
     if isinstance(node, ast.If) and isinstance(node.test, ast.Name) and node.test.id == "TYPE_CHECKING":
         return
     if isinstance(node, ast.ImportFrom):
@@ -101,7 +104,7 @@ def _imports(node: ast.AST) -> Iterator[str]:
 
 
 def renamed(source: str, modules: frozenset[str]) -> str:
-    """Source with the new names in its imports, and in texts that are the name of one of the modules."""
+    """Return the source with module names rewritten in imports and in string literals that are exactly a module name."""
     lines = source.encode().splitlines(keepends=True)
     for line, start, end, new in sorted(_changes(ast.parse(source), lines, modules), reverse=True):
         lines[line] = lines[line][:start] + new.encode() + lines[line][end:]
@@ -109,7 +112,7 @@ def renamed(source: str, modules: frozenset[str]) -> str:
 
 
 def _changes(tree: ast.Module, lines: list[bytes], modules: frozenset[str]) -> Iterator[tuple[int, int, int, str]]:
-    """Each as (line, first byte, byte after the last one, new text)."""
+    """Yield each edit as (line, start byte, exclusive end byte, replacement)."""
     for node in ast.walk(tree):
         if isinstance(node, ast.ImportFrom) and node.level == 0 and _is_ours(node.module or ""):
             start = lines[node.lineno - 1].index(b"from ", node.col_offset) + len("from ")

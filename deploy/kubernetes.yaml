@@ -1,15 +1,15 @@
-# Three nodes of a secure cluster. README.md beside this file has the commands. For another number of nodes change `replicas`
-# and MOOT_INITIAL_NODES before the first start. That list has at most 7 nodes; others join them. Later, scale up with
-# `kubectl scale`, and down after `moot node decommission`. A pod that was removed, or lost its volume, never returns as a node:
-# README.md says how to replace it.
+# A secure three-node cluster. See README.md in this directory for the commands. For a different size, change `replicas` and
+# MOOT_INITIAL_NODES before the first start. That list can have at most 7 nodes, and any others join later. To scale up, use
+# `kubectl scale`. To scale down, run `moot node decommission` first. A pod that was removed from the cluster or lost its volume
+# cannot rejoin: README.md explains how to replace it.
 apiVersion: v1
 kind: Service
 metadata:
   name: moot
   labels: {app: moot}
 spec:
-  clusterIP: None # every node has a name of its own: moot-0.moot
-  publishNotReadyAddresses: true # nodes find each other before they are ready
+  clusterIP: None # gives each node its own DNS name, such as moot-0.moot
+  publishNotReadyAddresses: true # nodes must resolve each other before they are ready
   selector: {app: moot}
   ports:
     - {name: clients, port: 7400}
@@ -40,7 +40,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: moot
-spec: # only nodes reach the ports between nodes; all pods reach the one for clients
+spec: # the peer and gossip ports are open only to nodes; the client port is open to all pods
   podSelector:
     matchLabels: {app: moot}
   policyTypes: [Ingress]
@@ -58,16 +58,16 @@ metadata:
 spec:
   serviceName: moot
   replicas: 3
-  podManagementPolicy: Parallel # a cluster begins when most of its nodes are there
+  podManagementPolicy: Parallel # bootstrapping requires a majority of the nodes
   selector:
-    matchLabels: {app: moot, set: moot} # a further StatefulSet has another `set`
+    matchLabels: {app: moot, set: moot} # give each additional StatefulSet a different `set`
   template:
     metadata:
       labels: {app: moot, set: moot}
     spec:
-      automountServiceAccountToken: false # a node never talks to Kubernetes
-      shareProcessNamespace: true # as process 1, a stuck node would ignore the signal that ends it
-      terminationGracePeriodSeconds: 30 # leaderships are handed over before the process ends
+      automountServiceAccountToken: false # a node never calls the Kubernetes API
+      shareProcessNamespace: true # as PID 1, a hung node would ignore the signal that terminates it
+      terminationGracePeriodSeconds: 30 # allows the node to transfer its leaderships before it exits
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -1,4 +1,4 @@
-"""The package of this checkout by the name that it has when it is installed: see `cluster.other_name`."""
+"""An alias that makes the package importable as both `moot` and `cluster`. See `cluster.other_name`."""
 
 from typing import TYPE_CHECKING
 

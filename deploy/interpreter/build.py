@@ -1,10 +1,10 @@
-"""Builds the interpreter for documents in JavaScript: `make interpreter`. Needs Linux, npm and a C compiler.
+"""Builds the interpreter for JavaScript documents (`make interpreter`). Requires Linux, npm and a C compiler.
 
-The same sources give the same bytes, and the file is named by their hash. So anybody can check what a release runs. The file is
-in git, because tests, nodes and authors need it, and should not need npm, a compiler and the network for it.
+The build is reproducible and the output is named by its hash, so users can verify what a release runs. The output is committed
+so that tests, nodes and authors do not need npm, a compiler or the network.
 
-A new interpreter is a new file. The old ones stay as long as the formats of bundles that run in them: see `INTERPRETERS` in
-cluster/wasm/interpreter.py.
+Each new interpreter is a new file. An old one is kept as long as the bundle formats that use it are supported: see
+`INTERPRETERS` in cluster/wasm/interpreter.py.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ HERE: Final = Path(__file__).parent
 PROGRAMS: Final = HERE / "node_modules" / ".bin"
 TO: Final = HERE.parents[1] / "cluster" / "wasm" / "interpreters"
 ENDS_ANSWER: Final = "cabi_post_handle"
-"""An export that modules of authors do not need."""
+"""An export that only the interpreter needs, not the modules that authors build."""
 
 
 def main() -> None:
-    """Build it, and say where it is."""
+    """Build the interpreter and print its path."""
     with tempfile.TemporaryDirectory() as temporary:
         module = _built(Path(temporary))
     name = f"quickjs-{hashlib.blake2b(module, digest_size=4).hexdigest()}"

@@ -1,5 +1,5 @@
-/* The interpreter is built by running it once, and what it leaves in its memory is in the file. So time and random numbers must be
-   the same in each build. The build preloads these into the compiler. */
+/* Deterministic replacements for the clock and the random source, which the build preloads into the compiler. The build runs
+   the interpreter once and snapshots its memory, so it is reproducible only if these values are constant. */
 #include <string.h>
 #include <sys/types.h>
 #include <time.h>

@@ -86,8 +86,8 @@ def test_real_engines_harnesses_and_generated_code_inside_the_cluster_are_found(
     (skeleton / "cluster" / "raft" / "core.py").write_text("from cluster.v1 import documents_pb2\n")
     run = lint_imports(skeleton)
     assert run.returncode != 0
-    assert "The engine that touches disks is chosen by the node alone BROKEN" in run.stdout
-    assert "the harnesses that hurt and measure a cluster BROKEN" in run.stdout
+    assert "Only the node selects the on-disk storage engine BROKEN" in run.stdout
+    assert "the chaos and benchmark harnesses BROKEN" in run.stdout
     assert "Generated protobuf code stays at the edges BROKEN" in run.stdout
 
 
@@ -122,7 +122,7 @@ def test_every_pure_layer_that_reaches_for_the_world_is_found(skeleton: Path) ->
         (skeleton / "cluster" / (module.replace(".", "/") + ".py")).write_text(f"import {imported}\n")
     run = lint_imports(skeleton)
     assert run.returncode != 0
-    assert "Pure layers have no clock, randomness, socket, thread or engine BROKEN" in run.stdout
+    assert "Pure layers use no clock, randomness, sockets, threads or engines BROKEN" in run.stdout
     found = {module for module, imported in planted.items() if f"cluster.{module} -> {imported} (l.1)" in run.stdout}
     assert found == planted.keys()
 
