@@ -374,7 +374,7 @@ def test_what_is_missing_is_named(installed: Path, tmp_path: Path) -> None:
     with pytest.raises(InvalidBundle, match="npm install --save-dev esbuild"):
         build(made)
     (made / "package.json").write_text(json.dumps({"moot": {"document": "none.ts"}}))
-    with pytest.raises(InvalidBundle, match="there is no none"):
+    with pytest.raises(InvalidBundle, match=r"none\.ts does not exist"):
         build(made)
 
 

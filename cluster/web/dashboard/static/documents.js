@@ -217,7 +217,7 @@ function showPlace() {
   const first = Math.max(0, commands.findIndex((each) => each.step === step) - ROWS_AROUND);
   const rows = commands.slice(first, first + 2 * ROWS_AROUND).toReversed();
   put(parts.log, [rows, step], () => make("table", { className: "plain", "aria-label": "Commands, newest first" },
-    make("thead", {}, make("tr", {}, ["at", "when", "who", "what", "ended"].map((name) => make("th", { scope: "col" }, name)))),
+    make("thead", {}, make("tr", {}, ["position", "time", "sender", "command", "outcome"].map((name) => make("th", { scope: "col" }, name)))),
     make("tbody", {}, rows.map((each) => make("tr", { "aria-current": each.step === step ? "true" : null },
       make("th", { scope: "row" }, make("button", { type: "button", className: "link", "aria-label": `Show the document at ${each.position}`, onclick: () => goTo(each.step) }, each.position)),
       make("td", { title: moment(each.time_ms) }, recent(each.time_ms)), make("td", {}, each.sender), make("td", { className: "what" }, each.what),
